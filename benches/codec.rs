@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use fencegate::wire::http1::{
-    BodyReader, Forwarded, Framing, HeaderStorage, Piece, ResponseOptions, Version, find_head_end,
-    parse_request, parse_response, write_request_head, write_response_head,
+    BodyFraming, BodyPiece, BodyReader, ForwardedFields, HeaderStorage, HttpVersion, ResponseOptions,
+    find_head_end, parse_request, parse_response, write_request_head, write_response_head,
 };
 
 const PUT: &[u8] = b"PUT /orders/2026/11/29/0001.json?partNumber=3 HTTP/1.1\r\n\
@@ -24,14 +24,14 @@ const PUT: &[u8] = b"PUT /orders/2026/11/29/0001.json?partNumber=3 HTTP/1.1\r\n\
     Fencing-Token: 34\r\n\
     Accept-Encoding: identity\r\n\r\n";
 
-const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\n\
+const RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\n\
     Date: Sun, 29 Nov 2026 12:00:00 GMT\r\n\
     Server: store\r\n\
     ETag: \"5eb63bbbe01eeed093cb22bb8f5acdc3\"\r\n\
     Content-Length: 0\r\n\r\n";
 
 fn request_head(c: &mut Criterion) {
-    let forwarded = Forwarded {
+    let forwarded = ForwardedFields {
         client_ip: "10.0.0.7",
         proto: "http",
         via: "1.1",
@@ -54,13 +54,13 @@ fn response_head(c: &mut Criterion) {
     c.bench_function("find, parse and write an answer's head", |b| {
         b.iter(|| {
             out.clear();
-            let end = find_head_end(black_box(ANSWER), 0).expect("the head is complete");
+            let end = find_head_end(black_box(RESPONSE), 0).expect("the head is complete");
             let mut storage = HeaderStorage::new();
-            let head = parse_response(&ANSWER[..end], "PUT", &mut storage).expect("the head is valid");
+            let head = parse_response(&RESPONSE[..end], "PUT", &mut storage).expect("the head is valid");
             let options = ResponseOptions {
-                client: Version::V11,
+                client: HttpVersion::V11,
                 close: false,
-                body: head.framing_for(Version::V11),
+                body: head.framing_for(HttpVersion::V11),
             };
             write_response_head(&mut out, &head, options);
             black_box(out.len())
@@ -85,16 +85,16 @@ fn chunks(c: &mut Criterion) {
 }
 
 fn read_chunks(body: &[u8]) -> usize {
-    let mut reader = BodyReader::new(Framing::Chunked, 1024);
+    let mut reader = BodyReader::new(BodyFraming::Chunked, 1024);
     let (mut at, mut payload) = (0, 0);
     loop {
         match reader.next(&body[at..]).expect("the chunks are valid") {
-            Piece::Data { skip, len } => {
+            BodyPiece::Data { skip, len } => {
                 at += skip + len;
                 payload += len;
             }
-            Piece::NeedMore { .. } => unreachable!("the body is complete"),
-            Piece::End { .. } => return payload,
+            BodyPiece::NeedMore { .. } => unreachable!("the body is complete"),
+            BodyPiece::End { .. } => return payload,
         }
     }
 }

@@ -7,21 +7,21 @@ use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 use fencegate::base::{Token, TokenFormat};
-use fencegate::decide::fence::{Claim, Key, Table, TableBuilder};
-use fencegate::decide::rules::Missing;
-use fencegate::marks::keeper::{Ask, CurrentKeeper, Keeper, Marks};
+use fencegate::decide::fence::{Claim, FenceTable, FenceTableBuilder, ResourceKey};
+use fencegate::decide::rules::MissingTokenPolicy;
+use fencegate::marks::keeper::{CurrentKeeper, FenceClaim, Keeper, LoadedMarks};
 use fencegate::marks::ledger::memory::MemoryLedger;
 use fencegate::observe::Metrics;
 
 const TOKEN: Token = Token(34);
 
 /// A table with this many marks, and its keys in a random order, so that caches don't help.
-fn table(resources: usize) -> (Table<()>, Vec<Key>) {
+fn table(resources: usize) -> (FenceTable<()>, Vec<ResourceKey>) {
     let names = || (0..resources).map(|n| format!("bucket/{n:08}"));
-    let mut builder = TableBuilder::default();
+    let mut builder = FenceTableBuilder::default();
     names().for_each(|name| builder.load(&name, TOKEN));
     let table = builder.build();
-    let mut keys: Vec<Key> = names().map(|name| table.key(&name)).collect();
+    let mut keys: Vec<ResourceKey> = names().map(|name| table.key(&name)).collect();
     // Sorted by the key itself, neighbours would be neighbours in the index too.
     keys.sort_by_cached_key(|key| table.key(&format!("{key:?}")));
     (table, keys)
@@ -36,7 +36,7 @@ fn fast_way(c: &mut Criterion) {
         group.bench_function(BenchmarkId::from_parameter(resources), |b| {
             b.iter(|| {
                 let key = *next.next().expect("a cycle has no end");
-                let (entry, _) = table.glance(black_box(key)).expect("every key was loaded");
+                let (entry, _) = table.get_unpinned(black_box(key)).expect("every key was loaded");
                 assert!(entry.door.admits(claim) && entry.door.commit(claim));
                 black_box(entry.door.settle())
             });
@@ -52,7 +52,7 @@ fn refusal(c: &mut Criterion) {
     c.bench_function("refusal", |b| {
         b.iter(|| {
             let key = *next.next().expect("a cycle has no end");
-            let (entry, _) = table.glance(black_box(key)).expect("every key was loaded");
+            let (entry, _) = table.get_unpinned(black_box(key)).expect("every key was loaded");
             black_box(entry.door.admits(Claim::Token(Token(33))))
         });
     });
@@ -74,7 +74,7 @@ fn key(c: &mut Criterion) {
 /// thread has its own resources. If they share no cache line, two threads need as long as one.
 fn threads(c: &mut Criterion) {
     let names = |thread: usize| (0..16).map(move |n| format!("bucket/{thread}-{n}"));
-    let (mut marks, metrics) = (Marks::default(), Arc::new(Metrics::new()));
+    let (mut marks, metrics) = (LoadedMarks::default(), Arc::new(Metrics::new()));
     (0..2).flat_map(names).for_each(|name| marks.load(&name, TOKEN));
     let current = CurrentKeeper::new(Keeper::new(
         marks,
@@ -87,16 +87,16 @@ fn threads(c: &mut Criterion) {
         for name in names(thread).collect::<Vec<_>>().iter().cycle().take(requests) {
             let (keeper, asks) = (
                 current.local(),
-                [Ask::new(
+                [FenceClaim::new(
                     name,
                     Some(TOKEN),
-                    Missing::Deny,
+                    MissingTokenPolicy::Deny,
                     TokenFormat::Integer,
                     None,
                 )],
             );
             let mut flight = keeper.0.quick(&asks, true).expect("the token equals the mark");
-            Ask::count(&asks, false, &decisions);
+            FenceClaim::count(&asks, false, &decisions);
             flight.commit().expect("no newer holder comes");
             metrics.upstream_seconds.observe(Duration::from_micros(50));
             flight.settle();

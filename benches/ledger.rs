@@ -8,7 +8,7 @@ use std::time::Duration;
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use fencegate::base::{Token, TokenFormat};
 use fencegate::marks::ledger::file::FileLedger;
-use fencegate::marks::ledger::{Change, Ledger, Mark};
+use fencegate::marks::ledger::{Ledger, Mark, MarkChange};
 use tempfile::TempDir;
 
 /// Raises that are submitted together share a commit.
@@ -62,7 +62,7 @@ fn raise_all(ledger: &FileLedger, resources: u64, token: Token) {
     for number in 0..resources {
         let (name, done) = (format!("bucket/{number:08}").into(), done.clone());
         ledger.submit(
-            Change::Raise { name, mark },
+            MarkChange::Raise { name, mark },
             Box::new(move |result| done.send(result).unwrap()),
         );
     }

@@ -9,14 +9,14 @@ use std::hint::black_box;
 use std::io::Write;
 
 use criterion::{Criterion, criterion_group, criterion_main};
-use fencegate::decide::rules::{Judgement, Request, Scratch, Sender};
+use fencegate::decide::rules::{ClientIdentity, HttpRuleInput, HttpVerdict, RuleScratch};
 use fencegate::protocols;
-use fencegate::protocols::http::Settings;
+use fencegate::protocols::http::HttpSettings;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use httparse::Header;
 
-use self::body::{Body, Format, Selector};
+use self::body::{BodyFormat, BodySelector, LazyBody};
 
 const CONFIG: &str = r#"
 version: 1
@@ -40,7 +40,10 @@ listeners:
 fn judge(c: &mut Criterion) {
     let (config, _warnings) =
         protocols::parse("bench.yaml", CONFIG, &|_| None).expect("the text above is valid");
-    let settings = config.listeners[0].settings.as_any().downcast_ref::<Settings>();
+    let settings = config.listeners[0]
+        .settings
+        .as_any()
+        .downcast_ref::<HttpSettings>();
     let rules = &settings.unwrap().rules;
     let field = |name, value: &'static str| Header {
         name,
@@ -59,7 +62,7 @@ fn judge(c: &mut Criterion) {
         field("Fencing-Token", "34"),
         field("Content-Length", "1024"),
     ];
-    let mut scratch = Scratch::default();
+    let mut scratch = RuleScratch::default();
     for (name, method, target) in [
         (
             "a write that the second rule takes",
@@ -74,24 +77,24 @@ fn judge(c: &mut Criterion) {
         } else {
             &fields[..]
         };
-        let request = Request {
+        let request = HttpRuleInput {
             method,
             target,
             host: "store.test",
             fields,
-            from: Sender {
+            from: ClientIdentity {
                 ip: std::net::Ipv4Addr::LOCALHOST.into(),
                 cert: None,
             },
         };
         assert!(!matches!(
             rules.judge(&request, &mut scratch),
-            Judgement::Refused(_)
+            HttpVerdict::Refused(_)
         ));
         c.bench_function(&format!("judge/{name}"), |b| {
             b.iter(|| {
                 let judgement = rules.judge(black_box(&request), &mut scratch);
-                black_box(matches!(judgement, Judgement::Fenced { .. }))
+                black_box(matches!(judgement, HttpVerdict::Fenced { .. }))
             });
         });
     }
@@ -104,7 +107,7 @@ fn read_json(c: &mut Criterion) {
         .collect();
     let json = format!(r#"{{{members}"id":7}}"#);
     let mut measure = |name, fields: &[_], bytes: &[u8], selectors: &[&str]| {
-        measure_reader(c, name, fields, bytes, Format::Json, selectors);
+        measure_reader(c, name, fields, bytes, BodyFormat::Json, selectors);
     };
     measure("JSON of 1 KiB", &fields, json.as_bytes(), &["$.id"]);
     measure(
@@ -137,19 +140,33 @@ fn read_xml(c: &mut Criterion) {
     let elements: String = order().take(24).map(element).collect();
     let xml = format!("<order>{elements}<id>7</id></order>");
     let fields = [("Content-Type", "text/xml")];
-    measure_reader(c, "XML of 1 KiB", &fields, xml.as_bytes(), Format::Xml, &["//id"]);
+    measure_reader(
+        c,
+        "XML of 1 KiB",
+        &fields,
+        xml.as_bytes(),
+        BodyFormat::Xml,
+        &["//id"],
+    );
 }
 
 fn read_forms(c: &mut Criterion) {
     let pairs: String = order().map(|(name, value)| format!("{name}={value}&")).collect();
     let form = format!("{pairs}id=7");
-    measure_reader(c, "a form of 1 KiB", &[], form.as_bytes(), Format::Form, &["id"]);
+    measure_reader(
+        c,
+        "a form of 1 KiB",
+        &[],
+        form.as_bytes(),
+        BodyFormat::Form,
+        &["id"],
+    );
     let part = |name| format!("--boundary\r\nContent-Disposition: form-data; name={name}\r\n\r\n");
     let file = part("file; filename=a") + &"x".repeat(1 << 20);
     let form = format!("{file}\r\n{}7\r\n--boundary--\r\n", part("id"));
     let fields = [("Content-Type", "multipart/form-data; boundary=boundary")];
     let name = "a form with a file of 1 MiB";
-    measure_reader(c, name, &fields, form.as_bytes(), Format::Form, &["id"]);
+    measure_reader(c, name, &fields, form.as_bytes(), BodyFormat::Form, &["id"]);
 }
 
 /// The other fields of an order, with about 1 KiB in all.
@@ -163,7 +180,7 @@ fn measure_reader(
     name: &str,
     fields: &[(&str, &str)],
     bytes: &[u8],
-    format: Format,
+    format: BodyFormat,
     selectors: &[&str],
 ) {
     let fields: Vec<_> = fields
@@ -175,11 +192,11 @@ fn measure_reader(
         .collect();
     let selectors: Vec<_> = selectors
         .iter()
-        .map(|text| Selector::parse(format, text).unwrap())
+        .map(|text| BodySelector::parse(format, text).unwrap())
         .collect();
     c.bench_function(&format!("read/{name}"), |b| {
         b.iter(|| {
-            let body = Body::new(black_box(bytes), &fields, 1 << 20);
+            let body = LazyBody::new(black_box(bytes), &fields, 1 << 20);
             for selector in &selectors {
                 assert!(!black_box(body.select(selector)).unwrap().is_empty());
             }

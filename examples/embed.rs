@@ -6,7 +6,7 @@ use std::error::Error;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use fencegate::observe::log::{self, Options, Style};
+use fencegate::observe::log::{self, LogOptions, LogStyle};
 use fencegate::protocols;
 use fencegate::server::{self, Source};
 
@@ -24,8 +24,8 @@ fn serve() -> Result<(), Box<dyn Error>> {
     server::outlive_size_limit();
     let path = PathBuf::from(std::env::args_os().nth(1).ok_or("usage: embed FILE")?);
     let (config, warnings) = protocols::load(&path).map_err(|problems| problems.to_string())?;
-    let log = log::start(Options {
-        style: Style::Text,
+    let log = log::start(LogOptions {
+        style: LogStyle::Text,
         level: config.log.level,
         file: config.log.file.clone(),
     })?;

@@ -59,7 +59,7 @@
 //!  2 endpoint/                 a URL's hosts, login, TLS and place. It is parsed once
 //!    report.rs                 what a gate tells `hold` and `verify` about a write
 //!    decide/proof/             old sessions at a store, and which raises wait for them
-//!    decide/crew/              pure: how several active gates share the fences
+//!    decide/membership/        pure: how several active gates share the fences
 //!  1 decide/owner/             pure: which instance may admit writes where several share the marks
 //!    decide/rules/             pure: from a request to its claims, and from the claims to one verdict
 //!    decide/fence/             pure: the state of one resource, and how it changes

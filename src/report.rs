@@ -4,20 +4,20 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 use crate::base::percent;
-pub(crate) use crate::wire::refusal::{Refusal, RefusalKind};
-use crate::wire::report::Fencing;
+pub(crate) use crate::wire::refusal::{GateRefusal, RefusalKind};
+use crate::wire::report::FencingStatus;
 
 /// What a gate would do with a write.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Report {
+pub(crate) struct GateReport {
     #[serde(with = "FencingWord")]
-    pub(crate) fencing: Fencing,
+    pub(crate) fencing: FencingStatus,
     /// `REASON: DETAIL`, if the write is refused whatever its token is.
     pub(crate) refusal: Option<String>,
     /// If no rule matches: the nearest one, and why it doesn't.
     pub(crate) nearest: Option<String>,
     /// The resources whose marks its token would raise.
-    pub(crate) resources: Vec<Resource>,
+    pub(crate) resources: Vec<ReportedResource>,
     /// Some rule of the listener enforces a fence.
     pub(crate) has_fences: bool,
     pub(crate) is_standby: bool,
@@ -28,13 +28,13 @@ pub(crate) struct Report {
     /// The listener relies on the store to drop an upload that is cut.
     pub(crate) cuts_uploads: bool,
     /// Only for the question about proof.
-    pub(crate) proof: Option<Proof>,
+    pub(crate) proof: Option<ProofStatus>,
     /// The kinds of the listener's `clients`. Empty if it checks no login.
     #[serde(default)]
     pub(crate) logins: Vec<LoginKind>,
     /// What a new holder of its resources waits for at this moment. Gates before version 0.8 don't say it.
     #[serde(default)]
-    pub(crate) wait: Option<Wait>,
+    pub(crate) wait: Option<ReportedWait>,
     /// Its rule has `scope: transaction`. Gates before version 0.8 don't say it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) per_transaction: Option<PerTransaction>,
@@ -75,7 +75,7 @@ pub(crate) struct PerTransaction {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Wait {
+pub(crate) enum ReportedWait {
     OlderWrites,
     OldSession,
     /// The gate has not stopped cleanly.
@@ -97,7 +97,7 @@ pub(crate) enum LoginKind {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Resource {
+pub(crate) struct ReportedResource {
     pub(crate) name: String,
     /// The lock that guards it, if the gate knows one.
     pub(crate) lock: Option<String>,
@@ -109,7 +109,7 @@ pub(crate) struct Resource {
 /// Whether the gate could end the session that asks, with the reason.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Proof {
+pub(crate) enum ProofStatus {
     Works(String),
     Fails(String),
     /// The gate waits by time here, whatever its rights are.
@@ -117,7 +117,7 @@ pub(crate) enum Proof {
 }
 
 #[derive(Serialize, Deserialize)]
-#[serde(remote = "Fencing", rename_all = "kebab-case")]
+#[serde(remote = "FencingStatus", rename_all = "kebab-case")]
 enum FencingWord {
     Ok,
     Exempt,
@@ -126,7 +126,7 @@ enum FencingWord {
     Unread,
 }
 
-impl Report {
+impl GateReport {
     /// For a client that has not logged in.
     pub(crate) fn hide_marks(&mut self) {
         for resource in &mut self.resources {
@@ -140,7 +140,7 @@ impl Report {
         format!("{START}{}", percent::encoded(&json))
     }
 
-    pub(crate) fn read(text: &str) -> Option<Report> {
+    pub(crate) fn read(text: &str) -> Option<GateReport> {
         serde_json::from_slice(&percent::decoded(text.strip_prefix(START)?)?).ok()
     }
 }

@@ -26,7 +26,7 @@ pub fn serve() -> u16 {
 fn answer_all(listener: &TcpListener) {
     let [empty, small, large] =
         [0, KIB, MIB].map(|len| message("HTTP/1.1 200 OK\r\nServer: s\r\nContent-Type: text/plain", len));
-    let answer = |connection: &mut Connection| match connection.receive()? {
+    let response = |connection: &mut Connection| match connection.receive()? {
         Some(head) if head.starts_with("GET /large") => connection.socket.write_all(&large),
         Some(head) if head.starts_with("GET") => connection.socket.write_all(&small),
         Some(_) => connection.socket.write_all(&empty),
@@ -38,7 +38,7 @@ fn answer_all(listener: &TcpListener) {
         for fd in poll.readable() {
             if fd == listener.as_raw_fd() {
                 poll.add(listener.accept().unwrap().0);
-            } else if let Some(Err(_)) = poll.connections.get_mut(&fd).map(answer) {
+            } else if let Some(Err(_)) = poll.connections.get_mut(&fd).map(response) {
                 poll.connections.remove(&fd);
             }
         }

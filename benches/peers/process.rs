@@ -16,7 +16,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 pub use self::ports::free_port;
 
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A process that is killed on drop.
 pub struct Process {
@@ -42,7 +42,7 @@ impl Process {
         let log = tempfile::NamedTempFile::new().unwrap();
         let mut process = Process::start(command, log.reopen().unwrap());
         let describe = || format!("{command:?}\n{}", fs::read_to_string(&log).unwrap());
-        poll::wait_until_listening(process.child.get_mut(), port, PATIENCE, describe);
+        poll::wait_until_listening(process.child.get_mut(), port, TIMEOUT, describe);
         process
     }
 
@@ -127,7 +127,7 @@ pub fn attempt(command: &mut Command) -> (bool, String) {
 }
 
 pub fn wait_until(event: &str, has_happened: impl FnMut() -> bool) {
-    let is_in_time = poll::becomes_true(PATIENCE, Duration::from_millis(10), has_happened);
+    let is_in_time = poll::becomes_true(TIMEOUT, Duration::from_millis(10), has_happened);
     assert!(is_in_time, "waited too long for {event}");
 }
 

@@ -59,11 +59,11 @@ async fn stream(mut sender: SendRequest<Bytes>, behaviour: Behaviour, token: &'s
         .header("fencing-token", token);
     let Behaviour::Sends(len) = behaviour else {
         let request = request.body(()).unwrap();
-        let _answer = sender.send_request(request, true).unwrap();
+        let _response = sender.send_request(request, true).unwrap();
         return pending().await;
     };
     let request = request.method("PUT").header("content-length", "99999999999");
-    let (_answer, mut body) = sender.send_request(request.body(()).unwrap(), false).unwrap();
+    let (_response, mut body) = sender.send_request(request.body(()).unwrap(), false).unwrap();
     loop {
         body.reserve_capacity(len);
         match poll_fn(|cx| body.poll_capacity(cx)).await {

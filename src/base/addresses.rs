@@ -8,13 +8,13 @@ use ipnet::IpNet;
 
 /// `HOST:PORT`, `CIDR:PORT` or `*:PORT`. In place of `PORT`, `FIRST-LAST` is a range.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Addresses {
-    pub(crate) hosts: Hosts,
+pub struct AddressSet {
+    pub(crate) hosts: HostSet,
     pub(crate) ports: RangeInclusive<u16>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Hosts {
+pub(crate) enum HostSet {
     Ip(IpAddr),
     /// In lower case.
     Name(String),
@@ -23,9 +23,9 @@ pub(crate) enum Hosts {
     Any,
 }
 
-impl Addresses {
+impl AddressSet {
     /// `None` if the text has another form.
-    pub(crate) fn read(text: &str) -> Option<Addresses> {
+    pub(crate) fn read(text: &str) -> Option<AddressSet> {
         let (hosts, ports) = text.trim().rsplit_once(':')?;
         // Without brackets, the last group of an IPv6 address would be taken for its port.
         if hosts.contains(':') && !hosts.contains([']', '/']) {
@@ -33,18 +33,18 @@ impl Addresses {
         }
         let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
         let ports = first.parse().ok()?..=last.parse().ok()?;
-        let hosts = Hosts::read(hosts)?;
-        (!ports.is_empty() && !ports.contains(&0)).then_some(Addresses { hosts, ports })
+        let hosts = HostSet::read(hosts)?;
+        (!ports.is_empty() && !ports.contains(&0)).then_some(AddressSet { hosts, ports })
     }
 
     /// Whether it has this [`canonical`] address. A name has none, because nothing is resolved here.
     pub(crate) fn contains(&self, address: SocketAddr) -> bool {
         self.has_port(address.port())
             && match &self.hosts {
-                Hosts::Ip(ip) => *ip == address.ip(),
-                Hosts::Name(_) => false,
-                Hosts::Network(network) => network.contains(&address.ip()),
-                Hosts::Any => true,
+                HostSet::Ip(ip) => *ip == address.ip(),
+                HostSet::Name(_) => false,
+                HostSet::Network(network) => network.contains(&address.ip()),
+                HostSet::Any => true,
             }
     }
 
@@ -52,14 +52,14 @@ impl Addresses {
         self.ports.contains(&port)
     }
 
-    pub(crate) fn shares_port(&self, other: &Addresses) -> bool {
+    pub(crate) fn shares_port(&self, other: &AddressSet) -> bool {
         self.has_port(*other.ports.start()) || other.has_port(*self.ports.start())
     }
 
     pub(crate) fn name(&self) -> Option<&str> {
         match &self.hosts {
-            Hosts::Name(name) => Some(name),
-            Hosts::Ip(_) | Hosts::Network(_) | Hosts::Any => None,
+            HostSet::Name(name) => Some(name),
+            HostSet::Ip(_) | HostSet::Network(_) | HostSet::Any => None,
         }
     }
 
@@ -69,18 +69,18 @@ impl Addresses {
     }
 
     pub(crate) fn is_one_host(&self) -> bool {
-        matches!(self.hosts, Hosts::Ip(_) | Hosts::Name(_))
+        matches!(self.hosts, HostSet::Ip(_) | HostSet::Name(_))
     }
 }
 
-impl Hosts {
-    fn read(text: &str) -> Option<Hosts> {
+impl HostSet {
+    fn read(text: &str) -> Option<HostSet> {
         let bare = match text.strip_prefix('[') {
             Some(rest) => rest.split_once(']').map(|(ip, len)| format!("{ip}{len}"))?,
             None => text.to_owned(),
         };
         if let Ok(network) = bare.parse().or_else(|_| bare.parse::<IpAddr>().map(IpNet::from)) {
-            return Hosts::of(network);
+            return HostSet::of(network);
         }
         // A resolver would read `10.1` as an address.
         let is_name = text.contains(|sign: char| sign.is_ascii_alphabetic())
@@ -88,29 +88,29 @@ impl Hosts {
                 .chars()
                 .all(|sign| sign.is_ascii_alphanumeric() || "-._".contains(sign));
         match text {
-            "*" => Some(Hosts::Any),
-            _ => is_name.then(|| Hosts::Name(text.to_ascii_lowercase())),
+            "*" => Some(HostSet::Any),
+            _ => is_name.then(|| HostSet::Name(text.to_ascii_lowercase())),
         }
     }
 
-    fn of(network: IpNet) -> Option<Hosts> {
+    fn of(network: IpNet) -> Option<HostSet> {
         let free_bits = network.max_prefix_len() - network.prefix_len();
         let ip = network.network().to_canonical();
         Some(match free_bits {
-            0 => Hosts::Ip(canonical((ip, 0).into()).ip()),
-            _ => Hosts::Network(IpNet::new(ip, IpNet::from(ip).prefix_len() - free_bits).ok()?),
+            0 => HostSet::Ip(canonical((ip, 0).into()).ip()),
+            _ => HostSet::Network(IpNet::new(ip, IpNet::from(ip).prefix_len() - free_bits).ok()?),
         })
     }
 }
 
-impl fmt::Display for Addresses {
+impl fmt::Display for AddressSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (port, last) = (*self.ports.start(), *self.ports.end());
         match &self.hosts {
-            Hosts::Ip(ip) => SocketAddr::new(*ip, port).fmt(f),
-            Hosts::Name(name) => write!(f, "{name}:{port}"),
-            Hosts::Network(network) => write!(f, "{network}:{port}"),
-            Hosts::Any => write!(f, "*:{port}"),
+            HostSet::Ip(ip) => SocketAddr::new(*ip, port).fmt(f),
+            HostSet::Name(name) => write!(f, "{name}:{port}"),
+            HostSet::Network(network) => write!(f, "{network}:{port}"),
+            HostSet::Any => write!(f, "*:{port}"),
         }?;
         if last > port {
             write!(f, "-{last}")?;
@@ -131,7 +131,7 @@ pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
 
 #[cfg(test)]
 mod tests {
-    use super::Addresses;
+    use super::AddressSet;
 
     #[test]
     fn spellings_of_the_same_addresses_are_equal() {
@@ -149,13 +149,13 @@ mod tests {
             ("a-b:7-7", "a-b:7"),
             ("[::]:1-65535", "[::1]:1-65535"),
         ] {
-            assert_eq!(Addresses::read(text).unwrap().to_string(), clean);
-            assert_eq!(Addresses::read(text), Addresses::read(clean));
+            assert_eq!(AddressSet::read(text).unwrap().to_string(), clean);
+            assert_eq!(AddressSet::read(text), AddressSet::read(clean));
         }
         for wrong in
             "a:2-1 a:0-1 a:1- a:-1 a:1-2-3 a a: :1 a:0 a:65536 a:* *.a:1 fd00::1:2 10.1:1 10.0.0.0/33:1 tcp://a:1 u@a:1 [a]:1".split(' ')
         {
-            assert_eq!(Addresses::read(wrong), None, "{wrong}");
+            assert_eq!(AddressSet::read(wrong), None, "{wrong}");
         }
     }
 }

@@ -3,6 +3,9 @@
 
 use std::cell::RefCell;
 
+#[doc(hidden)]
+pub use crate::released::names::base::buf::*;
+
 /// The first size of a buffer. It grows only where a connection needs more.
 pub const BUF_MIN: usize = 8 * 1024;
 /// The largest size of a buffer for a body. A smaller one makes long downloads slower. With a larger one, a
@@ -22,12 +25,12 @@ const SPARE_LARGE_MAX: usize = 8;
 
 /// Bytes that were received and are not consumed yet.
 #[derive(Debug, Default)]
-pub struct Buf {
+pub struct ByteBuf {
     data: Vec<u8>,
     start: usize,
 }
 
-impl Buf {
+impl ByteBuf {
     /// The bytes that are not consumed yet.
     #[must_use]
     pub fn filled(&self) -> &[u8] {
@@ -127,7 +130,7 @@ impl Buf {
         self.take_spare_up_to(BUF_MAX);
     }
 
-    /// As [`Buf::take_spare`], for a buffer whose share of memory is `max` bytes.
+    /// As [`ByteBuf::take_spare`], for a buffer whose share of memory is `max` bytes.
     #[inline]
     pub fn take_spare_up_to(&mut self, max: usize) {
         if self.capacity() == 0 {
@@ -147,7 +150,7 @@ impl Buf {
         }
     }
 
-    /// As [`Buf::release`], but a buffer that has grown to at most [`BUF_MAX`] keeps its memory. Its connection
+    /// As [`ByteBuf::release`], but a buffer that has grown to at most [`BUF_MAX`] keeps its memory. Its connection
     /// will probably need that size again, and another connection could hold all of it for one byte.
     #[inline]
     pub fn release_unless_grown(&mut self) {
@@ -194,11 +197,11 @@ fn keep_spare(mut room: Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
-    use super::{BUF_MAX, BUF_MIN, Buf};
+    use super::{BUF_MAX, BUF_MIN, ByteBuf};
 
     #[test]
     fn bytes_come_out_as_they_went_in_across_compaction_and_growth() {
-        let mut buf = Buf::default();
+        let mut buf = ByteBuf::default();
         let (mut put, mut took) = (0u32, 0u32);
         for step in 0..2_000 {
             let (end, room) = buf.room(BUF_MAX);
@@ -219,7 +222,7 @@ mod tests {
 
     #[test]
     fn what_is_never_empty_does_not_grow_for_ever() {
-        let mut buf = Buf::default();
+        let mut buf = ByteBuf::default();
         for n in 0..10_000u32 {
             buf.end().extend_from_slice(&[n as u8; 100]);
             if n > 3 {
@@ -233,7 +236,7 @@ mod tests {
     #[test]
     fn grown_memory_does_not_go_to_the_next_connection() {
         for (size, kept) in [(BUF_MIN, 0), (BUF_MAX, BUF_MAX), (BUF_MAX + 1, 0)] {
-            let (mut first, mut next) = (Buf::default(), Buf::default());
+            let (mut first, mut next) = (ByteBuf::default(), ByteBuf::default());
             first.put_room(Vec::with_capacity(size));
             first.release_unless_grown();
             next.take_spare();
@@ -243,7 +246,7 @@ mod tests {
 
     #[test]
     fn a_buffer_with_a_small_share_leaves_large_memory_to_others() {
-        let [mut large, mut small] = [Buf::default(), Buf::default()];
+        let [mut large, mut small] = [ByteBuf::default(), ByteBuf::default()];
         large.put_room(Vec::with_capacity(BUF_MAX));
         large.release();
         small.take_spare_up_to(BUF_MIN);
@@ -253,7 +256,7 @@ mod tests {
 
     #[test]
     fn a_stream_gets_the_largest_size_and_no_more() {
-        let mut buf = Buf::default();
+        let mut buf = ByteBuf::default();
         for _ in 0..20 {
             buf.grow_for_a_stream(BUF_MAX);
         }

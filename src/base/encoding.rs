@@ -3,16 +3,16 @@
 
 /// How the characters of a file are stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Encoding {
+pub(crate) struct TextEncoding {
     /// The bytes of one code unit: 1, 2 or 4.
     pub(crate) unit_bytes: usize,
     is_big_endian: bool,
 }
 
-impl Encoding {
+impl TextEncoding {
     /// The encoding of a file with these first four bytes. Without a byte order mark, the zeros of an ASCII
     /// character tell it, as in YAML.
-    pub(crate) fn of(start: &[u8]) -> Encoding {
+    pub(crate) fn of(start: &[u8]) -> TextEncoding {
         let (unit_bytes, is_big_endian) = match start {
             [0, 0, 0xfe, 0xff, ..] | [0, 0, 0, 1..=0x7f, ..] => (4, true),
             [0xff, 0xfe, 0, 0, ..] | [1..=0x7f, 0, 0, 0, ..] => (4, false),
@@ -20,7 +20,7 @@ impl Encoding {
             [0xff, 0xfe, ..] | [1..=0x7f, 0, _, 0, ..] => (2, false),
             _ => (1, false),
         };
-        Encoding {
+        TextEncoding {
             unit_bytes,
             is_big_endian,
         }
@@ -70,5 +70,5 @@ impl Encoding {
 
 /// The text of a whole file. `None` if it is no text.
 pub(crate) fn text_of(bytes: &[u8]) -> Option<String> {
-    Encoding::of(bytes).decode(bytes).ok()
+    TextEncoding::of(bytes).decode(bytes).ok()
 }

@@ -1,6 +1,9 @@
 //! Header fields that mean more to a backend than to the gate: different names that a backend can't tell
 //! apart, and fields that replace the method or the path of the request line.
 
+#[doc(hidden)]
+pub use crate::released::names::base::field::*;
+
 /// Whether a backend that keeps header fields in variables (CGI, WSGI, PHP) takes both names for the same
 /// field. Such a backend ignores letter case, and each character that is neither a letter nor a digit becomes
 /// `_`.
@@ -31,7 +34,7 @@ pub(crate) fn is_named<const N: usize>(name: &str, known: &[u8; N]) -> bool {
 
 /// The part of the request line that a field replaces.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Override {
+pub enum OverrideKind {
     /// The backend takes the field's method.
     Method,
     /// The backend takes the field's path.
@@ -40,16 +43,16 @@ pub enum Override {
 
 /// What a field with this name overrides, if anything.
 #[must_use]
-pub fn overridden_by(name: &str) -> Option<Override> {
+pub fn overridden_by(name: &str) -> Option<OverrideKind> {
     // This runs for every field of every request. The length and the first letter exclude nearly all of them.
     if !matches!(name.len(), 13 | 14 | 17 | 22) || !name.starts_with(['x', 'X']) {
         return None;
     }
     let is = |known: &&str| same_variable(name, known);
     if METHOD.iter().any(is) {
-        Some(Override::Method)
+        Some(OverrideKind::Method)
     } else if PATH.iter().any(is) {
-        Some(Override::Path)
+        Some(OverrideKind::Path)
     } else {
         None
     }
@@ -65,7 +68,7 @@ const PATH: [&str; 2] = ["x-original-url", "x-rewrite-url"];
 
 #[cfg(test)]
 mod tests {
-    use super::{METHOD, Override, PATH, is_named, overridden_by, same_variable};
+    use super::{METHOD, OverrideKind, PATH, is_named, overridden_by, same_variable};
 
     #[test]
     fn a_name_may_differ_only_in_the_case_of_its_letters() {
@@ -93,7 +96,10 @@ mod tests {
 
     #[test]
     fn every_override_is_known_in_all_spellings() {
-        for (names, what) in [(&METHOD[..], Override::Method), (&PATH[..], Override::Path)] {
+        for (names, what) in [
+            (&METHOD[..], OverrideKind::Method),
+            (&PATH[..], OverrideKind::Path),
+        ] {
             for name in names {
                 for spelling in [
                     name.to_string(),

@@ -2,32 +2,35 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
+#[doc(hidden)]
+pub use crate::released::names::base::idle::*;
+
 /// Whether a connection is idle, which means between two requests. An idle connection can be closed at once.
 #[derive(Debug, Default)]
-pub struct Idle(AtomicU8);
+pub struct IdleFlag(AtomicU8);
 
 const BUSY: u8 = 0;
 const IDLE: u8 = 1;
-const DOOMED: u8 = 2;
+const CLOSING: u8 = 2;
 
-impl Idle {
+impl IdleFlag {
     /// True if the connection is idle. Then it can't begin another request, and its task may be ended.
     #[must_use]
-    pub fn doom(&self) -> bool {
+    pub fn close_if_idle(&self) -> bool {
         self.0
-            .compare_exchange(IDLE, DOOMED, Ordering::AcqRel, Ordering::Acquire)
+            .compare_exchange(IDLE, CLOSING, Ordering::AcqRel, Ordering::Acquire)
             .is_ok()
     }
 
     /// Notes that the connection is idle from now on.
-    pub fn rest(&self) {
+    pub fn set_idle(&self) {
         self.0.store(IDLE, Ordering::Release);
     }
 
     /// Notes that a request begins. False if the connection's task is about to be ended: then no request may
     /// begin.
     #[must_use]
-    pub fn wake(&self) -> bool {
-        self.0.swap(BUSY, Ordering::AcqRel) != DOOMED
+    pub fn begin_request(&self) -> bool {
+        self.0.swap(BUSY, Ordering::AcqRel) != CLOSING
     }
 }

@@ -3,7 +3,7 @@
 
 /// The values as they came, still percent-encoded and not checked.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Labels {
+pub(crate) struct TokenLabels {
     /// The name of the token's lock.
     pub(crate) lock: Option<Box<[u8]>>,
     /// The tokens of several locks.
@@ -12,24 +12,24 @@ pub(crate) struct Labels {
     pub(crate) holder: Option<Box<[u8]>>,
 }
 
-impl Labels {
-    pub(crate) const NONE: &'static Labels = &Labels {
+impl TokenLabels {
+    pub(crate) const NONE: &'static TokenLabels = &TokenLabels {
         lock: None,
         tokens: None,
         holder: None,
     };
 
     /// Reads pairs of a keyword and its value. `None` if a keyword is unknown, comes twice, or has no value.
-    pub(crate) fn read<'w>(mut words: impl Iterator<Item = &'w [u8]>) -> Option<Labels> {
-        let mut labels = Labels::default();
+    pub(crate) fn read<'w>(mut words: impl Iterator<Item = &'w [u8]>) -> Option<TokenLabels> {
+        let mut labels = TokenLabels::default();
         while let Some(keyword) = words.next() {
-            let place = match keyword {
+            let slot = match keyword {
                 _ if keyword.eq_ignore_ascii_case(b"lock") => &mut labels.lock,
                 _ if keyword.eq_ignore_ascii_case(b"tokens") => &mut labels.tokens,
                 _ if keyword.eq_ignore_ascii_case(b"holder") => &mut labels.holder,
                 _ => return None,
             };
-            if place.replace(words.next()?.into()).is_some() {
+            if slot.replace(words.next()?.into()).is_some() {
                 return None;
             }
         }
@@ -37,7 +37,7 @@ impl Labels {
     }
 
     /// Whether the client names a lock, alone or in a list.
-    pub(crate) fn name_a_lock(&self) -> bool {
+    pub(crate) fn names_a_lock(&self) -> bool {
         self.lock.is_some() || self.tokens.is_some()
     }
 }

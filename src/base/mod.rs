@@ -2,11 +2,10 @@
 
 pub(crate) mod addresses;
 pub mod atomic;
+pub(crate) mod backoff;
 pub mod buf;
 pub mod cert;
 pub mod clock;
-#[cfg(test)]
-pub(crate) mod dice;
 pub(crate) mod encoding;
 pub mod field;
 pub(crate) mod home;
@@ -15,23 +14,27 @@ pub mod json;
 pub(crate) mod labels;
 #[cfg(not(fence_loom))]
 pub(crate) mod lock_down;
-pub(crate) mod pause;
 pub mod per_thread;
 pub mod percent;
 pub mod reason;
 pub mod secret;
+#[cfg(test)]
+pub(crate) mod seeded_rng;
 pub mod time;
 pub mod token;
 pub(crate) mod url;
 
-pub use buf::Buf;
+pub use buf::ByteBuf;
 pub use cert::ClientCert;
 pub use clock::{Clock, Moment};
-pub use idle::Idle;
-pub(crate) use labels::Labels;
+pub use idle::IdleFlag;
+pub(crate) use labels::TokenLabels;
 pub use reason::Reason;
 pub use secret::Secret;
-pub use token::{Malformed, Token, TokenFormat};
+pub use token::{MalformedTokenError, Token, TokenFormat};
+
+#[doc(hidden)]
+pub use crate::released::names::base::*;
 
 /// Two lower-case hex digits for each byte.
 pub(crate) fn hex(bytes: &[u8]) -> String {

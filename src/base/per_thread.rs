@@ -4,18 +4,21 @@
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+#[doc(hidden)]
+pub use crate::released::names::base::per_thread::*;
+
 /// Several values, each in cache lines of its own. If there are more threads than values, some threads share
 /// one. That only costs time.
 #[derive(Debug)]
-pub struct PerThread<T>(Box<[Apart<T>]>);
+pub struct PerThread<T>(Box<[CachePadded<T>]>);
 
 /// A value that has no neighbour in the memory that a processor fetches at once.
 #[derive(Debug, Default)]
 #[repr(align(128))]
-pub struct Apart<T>(pub T);
+pub struct CachePadded<T>(pub T);
 
 /// One for each core, and a few for the other threads.
-static PLACES: LazyLock<usize> = LazyLock::new(|| {
+static SLOTS: LazyLock<usize> = LazyLock::new(|| {
     std::thread::available_parallelism()
         .map_or(1, usize::from)
         .min(60)
@@ -25,7 +28,7 @@ static PLACES: LazyLock<usize> = LazyLock::new(|| {
 impl<T> PerThread<T> {
     /// Calls `make` for each value.
     pub fn new(mut make: impl FnMut() -> T) -> PerThread<T> {
-        PerThread((0..*PLACES).map(|_| Apart(make())).collect())
+        PerThread((0..*SLOTS).map(|_| CachePadded(make())).collect())
     }
 
     /// This thread's value.
@@ -34,14 +37,14 @@ impl<T> PerThread<T> {
     pub fn mine(&self) -> &T {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         thread_local! {
-            static MINE: usize = NEXT.fetch_add(1, Ordering::Relaxed) % *PLACES;
+            static THREAD_SLOT: usize = NEXT.fetch_add(1, Ordering::Relaxed) % *SLOTS;
         }
-        &self.0[MINE.with(|mine| *mine)].0
+        &self.0[THREAD_SLOT.with(|mine| *mine)].0
     }
 
     /// All values.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
-        self.0.iter().map(|place| &place.0)
+        self.0.iter().map(|slot| &slot.0)
     }
 }
 

@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+#[doc(hidden)]
+pub use crate::released::names::base::token::*;
+
 /// The number that is compared. For the format `pair` it is `epoch << 64 | counter`, so that the epoch
 /// decides first. Packed to 8 bytes, because the gate holds a great many tokens, and a plain `u128` would
 /// waste memory on its alignment.
@@ -23,7 +26,7 @@ pub enum TokenFormat {
 
 /// The text is not a token in the rule's format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Malformed;
+pub struct MalformedTokenError;
 
 impl TokenFormat {
     /// The format's name in the configuration.
@@ -53,8 +56,8 @@ impl TokenFormat {
     /// Reads a token. Spaces and tabs around it are ignored.
     ///
     /// # Errors
-    /// [`Malformed`] unless the text is exactly one token in this format.
-    pub fn parse(self, text: &[u8]) -> Result<Token, Malformed> {
+    /// [`MalformedTokenError`] unless the text is exactly one token in this format.
+    pub fn parse(self, text: &[u8]) -> Result<Token, MalformedTokenError> {
         let text = trim(text);
         match self {
             TokenFormat::Integer => Ok(Token(integer(text)?.into())),
@@ -63,7 +66,7 @@ impl TokenFormat {
                 let at = text
                     .iter()
                     .position(|b| matches!(b, b'.' | b'-' | b':'))
-                    .ok_or(Malformed)?;
+                    .ok_or(MalformedTokenError)?;
                 let (epoch, counter) = (integer(&text[..at])?, integer(&text[at + 1..])?);
                 Ok(Token(u128::from(epoch) << 64 | u128::from(counter)))
             }
@@ -72,19 +75,19 @@ impl TokenFormat {
 
     /// Writes a token so that [`TokenFormat::parse`] reads it back.
     #[must_use]
-    pub fn show(self, token: Token) -> Shown {
-        Shown { format: self, token }
+    pub fn show(self, token: Token) -> TokenDisplay {
+        TokenDisplay { format: self, token }
     }
 }
 
 /// A token in its written form; see [`TokenFormat::show`].
 #[derive(Clone, Copy, Debug)]
-pub struct Shown {
+pub struct TokenDisplay {
     format: TokenFormat,
     token: Token,
 }
 
-impl fmt::Display for Shown {
+impl fmt::Display for TokenDisplay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (high, low) = (self.token.0 >> 64, self.token.0 & u128::from(u64::MAX));
         match self.format {
@@ -105,36 +108,36 @@ fn trim(mut text: &[u8]) -> &[u8] {
     text
 }
 
-fn integer(text: &[u8]) -> Result<u64, Malformed> {
+fn integer(text: &[u8]) -> Result<u64, MalformedTokenError> {
     if text.starts_with(b"0") && text != b"0" {
-        return Err(Malformed);
+        return Err(MalformedTokenError);
     }
     number(text, 10)
 }
 
-fn hex(text: &[u8]) -> Result<u64, Malformed> {
+fn hex(text: &[u8]) -> Result<u64, MalformedTokenError> {
     let digits = match text {
         [b'0', b'x' | b'X', digits @ ..] => digits,
         digits => digits,
     };
     if digits.len() > 16 {
-        return Err(Malformed);
+        return Err(MalformedTokenError);
     }
     number(digits, 16)
 }
 
-fn number(digits: &[u8], radix: u32) -> Result<u64, Malformed> {
+fn number(digits: &[u8], radix: u32) -> Result<u64, MalformedTokenError> {
     // The standard library would also take a plus sign.
     if digits.starts_with(b"+") {
-        return Err(Malformed);
+        return Err(MalformedTokenError);
     }
-    let digits = std::str::from_utf8(digits).map_err(|_| Malformed)?;
-    u64::from_str_radix(digits, radix).map_err(|_| Malformed)
+    let digits = std::str::from_utf8(digits).map_err(|_| MalformedTokenError)?;
+    u64::from_str_radix(digits, radix).map_err(|_| MalformedTokenError)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Malformed, Token, TokenFormat};
+    use super::{MalformedTokenError, Token, TokenFormat};
 
     #[test]
     fn integers_are_read_exactly_and_nothing_else_is() {
@@ -158,7 +161,7 @@ mod tests {
             "1 2",
             "١",
         ] {
-            assert_eq!(read(bad), Err(Malformed), "{bad:?}");
+            assert_eq!(read(bad), Err(MalformedTokenError), "{bad:?}");
         }
     }
 
@@ -169,7 +172,7 @@ mod tests {
         assert_eq!(read("fF"), Ok(Token(255)));
         assert_eq!(read("0000000000000001"), Ok(Token(1)));
         for bad in ["", "0x", "g", "0x0x1", "00000000000000001", "-1", "1_0"] {
-            assert_eq!(read(bad), Err(Malformed), "{bad:?}");
+            assert_eq!(read(bad), Err(MalformedTokenError), "{bad:?}");
         }
     }
 
@@ -179,7 +182,11 @@ mod tests {
         assert!(read("2.0") > read("1.18446744073709551615"));
         assert_eq!(read("3-4"), read("3:4"));
         for bad in ["", "1", "1.", ".1", "1.2.3", "1..2", "01.2"] {
-            assert_eq!(TokenFormat::Pair.parse(bad.as_bytes()), Err(Malformed), "{bad:?}");
+            assert_eq!(
+                TokenFormat::Pair.parse(bad.as_bytes()),
+                Err(MalformedTokenError),
+                "{bad:?}"
+            );
         }
     }
 

@@ -8,7 +8,7 @@ use super::percent::decoded;
 /// The parts of `SCHEME://[LOGIN@]HOST[:PORT][,HOST[:PORT]…][/PATH][?QUERY]`, as they are written. It has no
 /// `Debug`, because that would show the password.
 #[derive(Clone, Copy)]
-pub(crate) struct Parts<'u> {
+pub(crate) struct UrlParts<'u> {
     /// All before `://`, as `redis` or `jdbc:postgresql`.
     pub(crate) scheme: &'u str,
     /// `USER:PASSWORD@`, `USER@`, or nothing.
@@ -21,15 +21,15 @@ pub(crate) struct Parts<'u> {
 
 /// One host of a URL.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Host {
+pub(crate) struct UrlHost {
     /// Without the brackets of an IPv6 address. It may be empty.
     pub(crate) name: String,
     pub(crate) port: Option<u16>,
 }
 
-impl<'u> Parts<'u> {
+impl<'u> UrlParts<'u> {
     /// `None` if the text doesn't begin with a scheme.
-    pub(crate) fn split(text: &'u str) -> Option<Parts<'u>> {
+    pub(crate) fn split(text: &'u str) -> Option<UrlParts<'u>> {
         let (scheme, after) = text.split_once("://")?;
         let is_word = |word: &str| {
             let mut bytes = word.bytes();
@@ -46,7 +46,7 @@ impl<'u> Parts<'u> {
         let head = after.split(ends).next().unwrap_or_default();
         let (login, after) = after.split_at(head.rfind('@').map_or(0, |at| at + 1));
         let (hosts, rest) = after.split_at(after.find(['/', '?', '#']).unwrap_or(after.len()));
-        Some(Parts {
+        Some(UrlParts {
             scheme,
             login,
             hosts,
@@ -67,10 +67,10 @@ impl<'u> Parts<'u> {
     }
 
     /// Each host. `None` if one is wrong.
-    pub(crate) fn each_host(&self) -> Option<Vec<Host>> {
+    pub(crate) fn each_host(&self) -> Option<Vec<UrlHost>> {
         match self.hosts {
             "" => Some(Vec::new()),
-            hosts => hosts.split(',').map(Host::read).collect(),
+            hosts => hosts.split(',').map(UrlHost::read).collect(),
         }
     }
 
@@ -97,7 +97,7 @@ impl<'u> Parts<'u> {
     }
 
     /// The URL without its login, and without the options that are secret.
-    pub(crate) fn shown(&self) -> String {
+    pub(crate) fn redacted(&self) -> String {
         if self.has_late_login() {
             let after = self.rest.rsplit('@').next().unwrap_or_default();
             let place = after.split(['?', '&']).next().unwrap_or_default();
@@ -111,9 +111,9 @@ impl<'u> Parts<'u> {
     }
 }
 
-impl Host {
+impl UrlHost {
     /// Reads `NAME`, `NAME:PORT`, `[::1]`, `[::1]:PORT` or `::1`.
-    pub(crate) fn read(text: &str) -> Option<Host> {
+    pub(crate) fn read(text: &str) -> Option<UrlHost> {
         let is_ipv6 = |text: &str| {
             text.split('%')
                 .next()
@@ -129,12 +129,12 @@ impl Host {
             port => Some(port.strip_prefix(':')?.parse().ok()?),
         };
         let name = name.to_owned();
-        Some(Host { name, port })
+        Some(UrlHost { name, port })
     }
 
-    /// `NAME:PORT`, with `usual` if the host names no port.
-    pub(crate) fn address(&self, usual: u16) -> String {
-        let (name, port) = (&self.name, self.port.unwrap_or(usual));
+    /// `NAME:PORT`, with `default_port` if the host names no port.
+    pub(crate) fn address(&self, default_port: u16) -> String {
+        let (name, port) = (&self.name, self.port.unwrap_or(default_port));
         match name.contains(':') {
             true => format!("[{name}]:{port}"),
             false => format!("{name}:{port}"),
@@ -151,7 +151,7 @@ fn has_at_in_query(text: &str) -> bool {
         return false;
     };
     let mut hosts = head.rsplit('@').next().unwrap_or_default().split(',');
-    let has_hosts = hosts.all(|host| Host::read(host).is_some_and(|host| !host.name.is_empty()));
+    let has_hosts = hosts.all(|host| UrlHost::read(host).is_some_and(|host| !host.name.is_empty()));
     let has_later_host = after_at
         .split_once('/')
         .is_some_and(|(host, _)| !host.contains('&'));
@@ -176,12 +176,12 @@ pub(crate) fn has_secret_inside(text: &str) -> bool {
 /// The words of a URL that may belong to a password, although they stand outside of its login. Messages of
 /// servers and libraries repeat hosts, ports and names.
 #[derive(Default)]
-pub(crate) struct Redactor(Vec<String>);
+pub(crate) struct UrlRedactor(Vec<String>);
 
-impl Redactor {
-    pub(crate) fn of(text: &str) -> Redactor {
-        let Some(parts) = Parts::split(text) else {
-            return Redactor::default();
+impl UrlRedactor {
+    pub(crate) fn of(text: &str) -> UrlRedactor {
+        let Some(parts) = UrlParts::split(text) else {
+            return UrlRedactor::default();
         };
         let secrets = parts.options().filter(|(name, _)| is_secret(name));
         let mut pieces: Vec<&str> = secrets.map(|(_, value)| value).collect();
@@ -199,11 +199,11 @@ impl Redactor {
         let words = both
             .split(is_between_words)
             .filter(|word| !["", "a"].contains(word));
-        Redactor(words.map(str::to_lowercase).collect())
+        UrlRedactor(words.map(str::to_lowercase).collect())
     }
 
     /// The message with `***` in place of each such word.
-    pub(crate) fn hidden_in(&self, message: &str) -> String {
+    pub(crate) fn redact(&self, message: &str) -> String {
         let hide = |piece: &str| {
             let word = piece.trim_end_matches(is_between_words);
             match self.0.contains(&word.to_lowercase()) {
@@ -221,10 +221,10 @@ fn is_between_words(character: char) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Host, Parts, Redactor};
+    use super::{UrlHost, UrlParts, UrlRedactor};
 
     fn split(text: &str) -> [&str; 4] {
-        let parts = Parts::split(text).unwrap();
+        let parts = UrlParts::split(text).unwrap();
         [parts.scheme, parts.login, parts.hosts, parts.rest]
     }
 
@@ -240,20 +240,20 @@ mod tests {
         assert_eq!(split("redis://me:1?a=b@h/x"), ["redis", "me:1?a=b@", "h", "/x"]);
         assert_eq!(split("jdbc:mysql:///db"), ["jdbc:mysql", "", "", "/db"]);
         for wrong in ["h:1", "://h", "me:secret@h/x://y"] {
-            assert!(Parts::split(wrong).is_none(), "{wrong}");
+            assert!(UrlParts::split(wrong).is_none(), "{wrong}");
         }
     }
 
     #[test]
     fn a_drivers_name_does_not_change_the_family() {
         for text in ["jdbc:postgresql://h", "postgresql+psycopg://h", "PostgreSQL://h"] {
-            assert_eq!(Parts::split(text).unwrap().family(), "postgresql");
+            assert_eq!(UrlParts::split(text).unwrap().family(), "postgresql");
         }
     }
 
     #[test]
     fn a_host_has_a_port_or_gets_the_usual_one() {
-        let address = |text| Host::read(text).map(|host| host.address(7));
+        let address = |text| UrlHost::read(text).map(|host| host.address(7));
         for (text, wanted) in [
             ("h", "h:7"),
             ("h:1", "h:1"),
@@ -274,13 +274,13 @@ mod tests {
             ("redis://me:12/secret@h/0?password=secret", "redis://h/0"),
             ("mysql://h/db?user=a@b&password=se@cret", "mysql://h/db?user=a@b"),
         ] {
-            assert_eq!(Parts::split(text).unwrap().shown(), wanted);
+            assert_eq!(UrlParts::split(text).unwrap().redacted(), wanted);
         }
     }
 
     #[test]
     fn pieces_of_a_password_with_a_plain_slash_are_hidden() {
-        let hidden = |url| Redactor::of(url).hidden_in("me:12 and ss:6379 refuse \"wörd@h\"");
+        let hidden = |url| UrlRedactor::of(url).redact("me:12 and ss:6379 refuse \"wörd@h\"");
         assert_eq!(
             hidden("redis://me:12/w%C3%B6rd@h/x"),
             "me:*** and ss:6379 refuse \"***@h\""

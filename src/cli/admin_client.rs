@@ -13,13 +13,13 @@ use hyper::{Request, header};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use self::find::Found;
+use self::find::AdminAddress;
 pub(super) use self::find::process_of;
-use super::failed::Failed;
-use super::text::plain;
+use super::error::CliError;
+use super::text::escape_controls;
 use crate::base::Secret;
 use crate::config::read_secret;
-use crate::net::{ClientFiles, ClientTls, Stream, ask, dial};
+use crate::net::{ClientTls, ClientTlsFiles, NetStream, dial, send_request};
 
 /// Where the admin address is, and what the client needs to connect to it.
 #[derive(clap::Args, Default)]
@@ -57,7 +57,7 @@ pub(super) struct AdminOptions {
 
 impl AdminOptions {
     /// As with `-c FILE` alone, but only if a gate is seen to have started with this file.
-    pub(super) fn of_started(path: &std::path::Path) -> Option<AdminOptions> {
+    pub(super) fn for_running_gate(path: &std::path::Path) -> Option<AdminOptions> {
         process_of(path).map(|_| AdminOptions {
             config: Some(path.to_owned()),
             ..AdminOptions::default()
@@ -65,31 +65,31 @@ impl AdminOptions {
     }
 
     /// A client for the admin address that the options name.
-    pub(super) fn client(&self) -> Result<Client, Failed> {
+    pub(super) fn client(&self) -> Result<AdminClient, CliError> {
         self.client_at(self.admin.first())
     }
 
     /// A client for each admin address, for a command that takes several.
-    pub(super) fn clients(&self) -> Result<Vec<Client>, Failed> {
+    pub(super) fn clients(&self) -> Result<Vec<AdminClient>, CliError> {
         match &self.admin[..] {
             [] => Ok(vec![self.client()?]),
             several => several.iter().map(|url| self.client_at(Some(url))).collect(),
         }
     }
 
-    fn client_at(&self, admin: Option<&String>) -> Result<Client, Failed> {
-        let Found { url, token } = match (admin, &self.config) {
-            (Some(url), _) => Found {
-                url: with_host(url),
+    fn client_at(&self, admin: Option<&String>) -> Result<AdminClient, CliError> {
+        let AdminAddress { url, token } = match (admin, &self.config) {
+            (Some(url), _) => AdminAddress {
+                url: with_default_host(url),
                 token: None,
             },
-            (None, Some(path)) => find::gate_of(path, self.token_file.is_some())?,
-            (None, None) => find::usual_gate(self.token_file.is_some()),
+            (None, Some(path)) => find::gate_for_config(path, self.token_file.is_some())?,
+            (None, None) => find::default_gate(self.token_file.is_some()),
         };
         let token = match &self.token_file {
             Some(path) => {
                 let token = read_secret(path);
-                Some(token.map_err(|wrong| Failed::wrong(format!("--token-file: {wrong}")))?)
+                Some(token.map_err(|error| CliError::usage(format!("--token-file: {error}")))?)
             }
             None => token,
         };
@@ -99,11 +99,11 @@ impl AdminOptions {
         };
         let files = [&self.ca_file, &self.cert_file, &self.key_file];
         if tls.is_none() && (files.iter().any(|file| file.is_some()) || self.server_name.is_some()) {
-            return Err(Failed::wrong(format!(
+            return Err(CliError::usage(format!(
                 "certificates are for TLS; write the address as https://{address}"
             )));
         }
-        Ok(Client {
+        Ok(AdminClient {
             address: address.trim_end_matches('/').to_owned(),
             tls,
             token,
@@ -111,14 +111,14 @@ impl AdminOptions {
         })
     }
 
-    fn tls(&self, address: &str) -> Result<ClientTls, Failed> {
+    fn tls(&self, address: &str) -> Result<ClientTls, CliError> {
         let pair = self.cert_file.clone().zip(self.key_file.clone());
         if pair.is_none() && (self.cert_file.is_some() || self.key_file.is_some()) {
-            return Err(Failed::wrong(
+            return Err(CliError::usage(
                 "--cert-file needs --key-file, and --key-file needs --cert-file",
             ));
         }
-        let files = ClientFiles {
+        let files = ClientTlsFiles {
             ca: self.ca_file.clone(),
             pair,
             alpn: None,
@@ -129,18 +129,18 @@ impl AdminOptions {
             .server_name
             .as_deref()
             .unwrap_or(host.trim_matches(['[', ']']));
-        ClientTls::load(files, name).map_err(|unfit| {
-            let option = match unfit.key {
+        ClientTls::load(files, name).map_err(|invalid| {
+            let option = match invalid.key {
                 "server_name" if self.server_name.is_none() => "admin".to_owned(),
                 key => key.replace('_', "-"),
             };
-            Failed::wrong(format!("--{option}: {unfit}"))
+            CliError::usage(format!("--{option}: {invalid}"))
         })
     }
 }
 
 /// `:9901` and `*:9901` are on this machine.
-fn with_host(url: &str) -> String {
+fn with_default_host(url: &str) -> String {
     let (scheme, address) = url.split_at(url.find("://").map_or(0, |at| at + "://".len()));
     match address.rsplit_once(':') {
         Some(("" | "*", port)) => format!("{scheme}{}:{port}", Ipv4Addr::LOCALHOST),
@@ -149,7 +149,7 @@ fn with_host(url: &str) -> String {
 }
 
 /// A client of one admin address.
-pub(super) struct Client {
+pub(super) struct AdminClient {
     /// `HOST:PORT`.
     address: String,
     tls: Option<ClientTls>,
@@ -158,14 +158,14 @@ pub(super) struct Client {
 }
 
 /// A complete answer.
-pub(super) struct Reply {
+pub(super) struct AdminResponse {
     pub(super) status: u16,
     pub(super) text: String,
     /// The parsed text; null if it isn't JSON.
     pub(super) value: Value,
 }
 
-impl Client {
+impl AdminClient {
     /// `HOST:PORT`.
     pub(super) fn address(&self) -> &str {
         &self.address
@@ -178,7 +178,7 @@ impl Client {
         path: &str,
         body: Option<Value>,
         time_limit: Duration,
-    ) -> Result<Reply, Failed> {
+    ) -> Result<AdminResponse, CliError> {
         let address = &self.address;
         let mut request = Request::builder()
             .method(method)
@@ -192,72 +192,77 @@ impl Client {
         }
         let body = body.map_or_else(Bytes::new, |body| body.to_string().into());
         let request = request.body(Full::new(body)).map_err(|error| {
-            Failed::wrong(format!("{address:?} is not an address: {error}; write HOST:PORT"))
+            CliError::usage(format!("{address:?} is not an address: {error}; write HOST:PORT"))
         })?;
-        let answer = async { tokio::time::timeout(time_limit, self.exchange(request)).await };
-        self.runtime.block_on(answer).unwrap_or_else(|_elapsed| {
+        let response = async { tokio::time::timeout(time_limit, self.exchange(request)).await };
+        self.runtime.block_on(response).unwrap_or_else(|_elapsed| {
             let seconds = time_limit.as_secs();
-            Err(Failed::now(format!(
+            Err(CliError::runtime(format!(
                 "{address} did not answer within {seconds} s"
             )))
         })
     }
 
     /// Sends an order. It is an error if the gate doesn't carry it out.
-    pub(super) fn post(&self, path: &str, order: Value, time_limit: Duration) -> Result<Reply, Failed> {
-        self.call("POST", path, Some(order), time_limit)?
+    pub(super) fn post(
+        &self,
+        path: &str,
+        body: Value,
+        time_limit: Duration,
+    ) -> Result<AdminResponse, CliError> {
+        self.call("POST", path, Some(body), time_limit)?
             .error_for_status()
     }
 
-    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Reply, Failed> {
+    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<AdminResponse, CliError> {
         let address = &self.address;
         let socket = dial(address).await.map_err(|error| match error.kind() {
             std::io::ErrorKind::InvalidInput => {
-                Failed::wrong(format!("{address:?} is not an address; write HOST:PORT"))
+                CliError::usage(format!("{address:?} is not an address; write HOST:PORT"))
             }
-            _ => Failed::now(format!(
+            _ => CliError::runtime(format!(
                 "no gate answers at {address}: {error}; give its admin address with --admin or -c"
             )),
         })?;
         let stream = match &self.tls {
-            None => Stream::tcp(socket),
+            None => NetStream::tcp(socket),
             Some(tls) => {
                 let connected = tls.connect(socket).await;
-                connected.map_err(|error| Failed::now(format!("no TLS with {address}: {error}")))?
+                connected.map_err(|error| CliError::runtime(format!("no TLS with {address}: {error}")))?
             }
         };
-        let answer = ask(stream, request, ANSWER_BYTES_MAX).await;
-        let answer =
-            answer.map_err(|error| Failed::now(format!("the connection to {address} broke: {error}")))?;
-        let status = answer.status().as_u16();
-        let text = String::from_utf8(answer.into_body().into()).map_err(|_| not_a_gate())?;
+        let response = send_request(stream, request, RESPONSE_BYTES_MAX).await;
+        let response = response
+            .map_err(|error| CliError::runtime(format!("the connection to {address} broke: {error}")))?;
+        let status = response.status().as_u16();
+        let text = String::from_utf8(response.into_body().into()).map_err(|_| not_a_gate_error())?;
         let value = serde_json::from_str(&text).unwrap_or(Value::Null);
-        Ok(Reply { status, text, value })
+        Ok(AdminResponse { status, text, value })
     }
 }
 
-impl Reply {
+impl AdminResponse {
     /// This reply, or an error if the gate didn't do what was asked.
-    pub(super) fn error_for_status(self) -> Result<Reply, Failed> {
+    pub(super) fn error_for_status(self) -> Result<AdminResponse, CliError> {
         if self.status == 200 && self.value.is_object() {
             return Ok(self);
         }
         let [Some(reason), Some(detail)] = ["reason", "detail"].map(|member| self.value[member].as_str())
         else {
-            return Err(not_a_gate());
+            return Err(not_a_gate_error());
         };
-        let message = format!("{}: {}", plain(reason), plain(detail));
+        let message = format!("{}: {}", escape_controls(reason), escape_controls(detail));
         Err(match self.status {
-            400 | 413 | 414 | 415 => Failed::wrong(message),
-            _ => Failed::now(message),
+            400 | 413 | 414 | 415 => CliError::usage(message),
+            _ => CliError::runtime(message),
         })
     }
 }
 
 /// The error for an answer that no gate sends.
-pub(super) fn not_a_gate() -> Failed {
-    Failed::now("the answer doesn't come from fencegate; is this its admin address?")
+pub(super) fn not_a_gate_error() -> CliError {
+    CliError::runtime("the answer doesn't come from fencegate; is this its admin address?")
 }
 
 /// A page of 1,000 fences is smaller, also with the longest names.
-const ANSWER_BYTES_MAX: usize = 256 << 20;
+const RESPONSE_BYTES_MAX: usize = 256 << 20;

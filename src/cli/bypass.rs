@@ -3,15 +3,15 @@
 use std::fmt::Display;
 use std::process::ExitCode;
 
-use super::failed::{Failed, print};
-use super::text::plain;
-use crate::endpoint::{Endpoint, Reading};
-use crate::setup::bypass::attempt;
-use crate::setup::probe::{Job, Verdict};
+use super::error::{CliError, print};
+use super::text::escape_controls;
+use crate::endpoint::{Endpoint, UrlDialect};
+use crate::setup::bypass::try_direct_write;
+use crate::setup::probe::{BypassVerdict, JobHints};
 
 #[derive(clap::Args)]
 #[command(after_help = "Exit codes: 0 closed, 1 open or can't tell, 2 wrong arguments or the URL of a gate.")]
-pub(super) struct Arguments {
+pub(super) struct BypassArgs {
     /// The store's own address: http(s)://HOST/FOLDER (for S3: /BUCKET), redis://HOST,
     /// postgres://USER@HOST/DATABASE, mysql://USER@HOST/DATABASE or tcp://HOST:PORT. Of several hosts with
     /// commas between them, each is tried.
@@ -25,14 +25,14 @@ pub(super) struct Arguments {
     anonymous: bool,
 }
 
-pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failed> {
-    let servers = Endpoint::of_servers(&arguments.store, Reading::Bypass).map_err(wrong)?;
+pub(super) fn run(arguments: &BypassArgs) -> Result<ExitCode, CliError> {
+    let servers = Endpoint::of_servers(&arguments.store, UrlDialect::Bypass).map_err(invalid_store)?;
     if servers[0].has_written_password() {
         eprintln!(
             "warning: other users of this machine can read the password in the URL; put it into the environment instead"
         );
     }
-    let job = Job {
+    let job = JobHints {
         prefix: arguments.prefix.as_deref().unwrap_or_default(),
         is_anonymous: arguments.anonymous,
     };
@@ -44,37 +44,37 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failed> {
 }
 
 /// Prints the verdict, and gives the exit code.
-fn try_server(server: &Endpoint, job: Job<'_>) -> Result<u8, Failed> {
+fn try_server(server: &Endpoint, job: JobHints<'_>) -> Result<u8, CliError> {
     let mut warnings = Vec::new();
-    let verdict = super::runtime()?.block_on(attempt(server, job, &mut warnings));
+    let verdict = super::runtime()?.block_on(try_direct_write(server, job, &mut warnings));
     for warning in warnings {
-        eprintln!("warning: {}", plain(&warning));
+        eprintln!("warning: {}", escape_controls(&warning));
     }
     let url = format!(
         "{}://{}/{}",
         server.family(),
         server.short_address(),
-        server.login().place
+        server.login().path
     );
-    let (word, why, code) = match verdict.map_err(wrong)? {
-        Verdict::Unreachable(why) => (
+    let (word, why, code) = match verdict.map_err(invalid_store)? {
+        BypassVerdict::Unreachable(why) => (
             "closed",
             why + ". A wrong port or a stopped store looks the same",
             0,
         ),
-        Verdict::Closed(why) => ("closed", why, 0),
-        Verdict::Unknown(why) => ("can't tell", why, super::FAILED),
-        Verdict::Open(why) => ("open", why, super::FAILED),
-        Verdict::Gate => {
-            return Err(wrong(format!(
+        BypassVerdict::Closed(why) => ("closed", why, 0),
+        BypassVerdict::Unknown(why) => ("can't tell", why, super::EXIT_FAILURE),
+        BypassVerdict::Open(why) => ("open", why, super::EXIT_FAILURE),
+        BypassVerdict::Gate => {
+            return Err(invalid_store(format!(
                 "{url} is a gate; name the store behind it, which is in `upstream.url`"
             )));
         }
     };
-    print(&plain(&format!("{word}: {url}: {why}")))?;
+    print(&escape_controls(&format!("{word}: {url}: {why}")))?;
     Ok(code)
 }
 
-fn wrong(why: impl Display) -> Failed {
-    Failed::wrong(format!("--store: {}", plain(&why.to_string())))
+fn invalid_store(why: impl Display) -> CliError {
+    CliError::usage(format!("--store: {}", escape_controls(&why.to_string())))
 }

@@ -3,26 +3,26 @@
 
 use std::path::{Path, PathBuf};
 
-use super::Configured;
-use super::failed::{Failed, print};
-use super::gate_user::Unreadable;
+use super::ConfigFileArg;
+use super::error::{CliError, print};
+use super::gate_user::UnreadableConfig;
 use super::text::counted;
 use crate::base::encoding::text_of;
-use crate::gate::Config;
+use crate::gate::GateConfig;
 use crate::server;
 
 /// The arguments of `fencegate check`.
 #[derive(clap::Args)]
-pub(super) struct Arguments {
+pub(super) struct CheckArgs {
     #[command(flatten)]
-    new: Configured,
+    new: ConfigFileArg,
     /// Also say what would change for a gate that runs with this older configuration.
     #[arg(long, value_name = "FILE")]
     against: Option<PathBuf>,
 }
 
 /// Checks the configuration.
-pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
+pub(super) fn run(arguments: &CheckArgs) -> Result<(), CliError> {
     let path = &arguments.new.config;
     let (config, warnings) = super::load(path)?;
     for mut warning in warnings {
@@ -36,7 +36,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
             path.display()
         );
     }
-    let verdict = verdict(path, &config, arguments.against.as_deref().unwrap_or(path))?;
+    let verdict = check_as_gate_user(path, &config, arguments.against.as_deref().unwrap_or(path))?;
     let rules = config.listeners.iter().map(|listener| listener.rules).sum();
     print(&format!(
         "{}: {verdict} ({}, {})",
@@ -72,15 +72,15 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
 }
 
 /// Root has loaded the configuration, which doesn't show that the gate of the file `in_use` can.
-fn verdict(path: &Path, config: &Config, in_use: &Path) -> Result<String, Failed> {
+fn check_as_gate_user(path: &Path, config: &GateConfig, in_use: &Path) -> Result<String, CliError> {
     // A pipe can't be read a second time.
     let text = path.is_file().then(|| text_of(&std::fs::read(path).ok()?));
     let unreadable = text
         .flatten()
-        .and_then(|text| Unreadable::find(path, &text, config, in_use));
+        .and_then(|text| UnreadableConfig::find(path, &text, config, in_use));
     match unreadable {
         None => Ok("ok".into()),
-        Some(unreadable) if unreadable.is_certain => Err(Failed::wrong(unreadable.to_string())),
+        Some(unreadable) if unreadable.is_certain => Err(CliError::usage(unreadable.to_string())),
         Some(unreadable) => {
             eprintln!("{unreadable}");
             Ok(format!(

@@ -4,17 +4,17 @@ use clap::Command;
 
 /// Gives each command the first examples that begin with its words.
 pub(super) fn add_to(command: Command) -> Command {
-    with_own(command, "")
+    with_examples(command, "")
 }
 
 /// `before` are the words of the commands above it.
-fn with_own(command: Command, before: &str) -> Command {
+fn with_examples(command: Command, before: &str) -> Command {
     let words = format!("{before}{} ", command.get_name());
     let own = EXAMPLES
         .lines()
         .filter(|line| format!("{line} ").starts_with(&words));
     let own = Vec::from_iter(own.take(EXAMPLES_MAX));
-    let command = command.mut_subcommands(|below| with_own(below, &words));
+    let command = command.mut_subcommands(|below| with_examples(below, &words));
     let title = match own.len() {
         0 => return command,
         1 => "Example:",

@@ -3,18 +3,18 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use super::Configured;
-use super::failed::{Failed, print};
+use super::ConfigFileArg;
+use super::error::{CliError, print};
 use crate::base::percent;
 use crate::config;
-use crate::gate::{Asked, Config, Lines, Protocol, Settings};
+use crate::gate::{AnySettings, ExplainOutput, ExplainQuery, GateConfig, Protocol};
 use crate::protocols::http::Http;
 
 /// The arguments of `fencegate explain`.
 #[derive(clap::Args)]
-pub(super) struct Arguments {
+pub(super) struct ExplainArgs {
     #[command(flatten)]
-    configured: Configured,
+    configured: ConfigFileArg,
     /// The request. HTTP: the method and the URL or path. Redis: the words of a command. PostgreSQL and MySQL:
     /// database=NAME user=NAME. Plain TCP: nothing.
     #[arg(value_name = "METHOD URL", allow_negative_numbers = true)]
@@ -46,7 +46,7 @@ pub(super) struct Arguments {
 }
 
 /// Explains one request.
-pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
+pub(super) fn run(arguments: &ExplainArgs) -> Result<(), CliError> {
     let config = super::load_for_client(&arguments.configured.config)?;
     let mut fields = arguments.headers.clone();
     if let Some(name) = &arguments.lock {
@@ -55,21 +55,21 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     if let Some(list) = &arguments.tokens {
         fields.push(format!("Fencing-Tokens: {list}"));
     }
-    let asked = Asked {
+    let asked = ExplainQuery {
         words: arguments.words.clone(),
         resource: arguments.resource.clone(),
         token: arguments.token.clone(),
         fields,
         from: arguments.from,
     };
-    let wrong = |message| Failed::wrong(format!("fencegate: {message}"));
-    let chosen = choose(&config, arguments).map_err(wrong)?;
+    let wrong = |message| CliError::usage(format!("fencegate: {message}"));
+    let chosen = choose_listener(&config, arguments).map_err(wrong)?;
     let explained = match &arguments.body {
         Some(body) => read_body(body)
             .and_then(|body| chosen.settings.explain_with_body(&chosen.listener, &asked, &body)),
         None => chosen.settings.explain(&chosen.listener, &asked),
     };
-    let mut lines = Lines(explained.map_err(wrong)?);
+    let mut lines = ExplainOutput(explained.map_err(wrong)?);
     lines.add_all_locks(&config.locks, |resource| chosen.settings.lock_of(resource));
     print(&lines.0)
 }
@@ -83,10 +83,10 @@ fn read_body(argument: &str) -> Result<Vec<u8>, String> {
 
 /// The listener that `--listener` names, or that is at the URL's address. Otherwise the first HTTP listener,
 /// because a request without an address is nearly always a path, and else the first of all.
-fn choose<'c>(
-    config: &'c Config,
-    arguments: &Arguments,
-) -> Result<&'c config::Configured<Box<dyn Settings>>, String> {
+fn choose_listener<'c>(
+    config: &'c GateConfig,
+    arguments: &ExplainArgs,
+) -> Result<&'c config::CheckedListener<Box<dyn AnySettings>>, String> {
     let all = &config.listeners;
     let names: Vec<&str> = all.iter().map(|configured| &*configured.listener.name).collect();
     let names = names.join(", ");

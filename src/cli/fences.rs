@@ -11,17 +11,17 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use self::change::Change;
-use super::admin_client::{AdminOptions, Client, Reply, not_a_gate};
-use super::failed::{Failed, print};
-use super::text::{cell, plain, table};
+use self::change::MarkChangeArgs;
+use super::admin_client::{AdminClient, AdminOptions, AdminResponse, not_a_gate_error};
+use super::error::{CliError, print};
+use super::text::{cell, escape_controls, table};
 use crate::base::percent::encoded;
 
 /// The arguments of `fencegate fences`.
 #[derive(clap::Args)]
-pub(super) struct Arguments {
+pub(super) struct FencesArgs {
     #[command(subcommand)]
-    verb: Verb,
+    verb: FencesCommand,
     #[command(flatten)]
     admin: AdminOptions,
     /// Print the answer as JSON.
@@ -30,9 +30,9 @@ pub(super) struct Arguments {
 }
 
 #[derive(clap::Subcommand)]
-enum Verb {
+enum FencesCommand {
     /// List the fences, sorted by name.
-    List(list::Arguments),
+    List(list::ListArgs),
     /// Show one fence.
     Show {
         /// The resource.
@@ -43,11 +43,11 @@ enum Verb {
     /// List the gates that share the marks, with their states.
     Gates,
     /// Raise a mark. When this returns, writes with lower tokens can't take effect any more.
-    Raise(Change),
+    Raise(MarkChangeArgs),
     /// Set a mark, also to a lower token. From then on the gate accepts this token and all higher ones.
     Reset {
         #[command(flatten)]
-        change: Change,
+        change: MarkChangeArgs,
         /// The reason, for the audit trail.
         #[arg(long)]
         reason: String,
@@ -55,9 +55,9 @@ enum Verb {
     /// List the floors that stand for forgotten marks.
     Floors,
     /// Set a floor, also to a lower token.
-    ResetFloor(floors::Reset),
+    ResetFloor(floors::ResetFloorArgs),
     /// Lower the marks and floors of a lock service that was restored or replaced. It lists them, and asks first.
-    ResetService(service::Reset),
+    ResetService(service::ResetServiceArgs),
     /// List the latest resets. The newest is the first.
     Audit {
         /// At most this many.
@@ -65,62 +65,67 @@ enum Verb {
         limit: u64,
     },
     /// Tell from log files who had a resource, and when. This needs no running gate.
-    History(history::Arguments),
+    History(history::HistoryArgs),
 }
 
 /// Shows or changes fences.
-pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
+pub(super) fn run(arguments: &FencesArgs) -> Result<(), CliError> {
     let json = arguments.json;
-    let session = || arguments.admin.client().map(|client| Session { client, json });
+    let session = || {
+        arguments
+            .admin
+            .client()
+            .map(|client| AdminSession { client, json })
+    };
     match &arguments.verb {
-        Verb::List(list) => list::run(list, &session()?),
-        Verb::Show { name } => session()?.show(name),
-        Verb::Waiting => session()?.waiting(),
-        Verb::Gates => session()?.gates(),
-        Verb::Raise(change) => session()?.raise(change),
-        Verb::Reset { change, reason } => session()?.reset(change, reason),
-        Verb::Floors => floors::list(&session()?),
-        Verb::ResetFloor(order) => floors::reset(order, &session()?),
-        Verb::ResetService(order) => service::reset(order, &session()?),
-        Verb::Audit { limit } => session()?.audit(*limit),
-        Verb::History(history) => history::run(history, json),
+        FencesCommand::List(list) => list::run(list, &session()?),
+        FencesCommand::Show { name } => session()?.show(name),
+        FencesCommand::Waiting => session()?.waiting(),
+        FencesCommand::Gates => session()?.gates(),
+        FencesCommand::Raise(change) => session()?.raise(change),
+        FencesCommand::Reset { change, reason } => session()?.reset(change, reason),
+        FencesCommand::Floors => floors::list(&session()?),
+        FencesCommand::ResetFloor(body) => floors::reset(body, &session()?),
+        FencesCommand::ResetService(body) => service::reset(body, &session()?),
+        FencesCommand::Audit { limit } => session()?.audit(*limit),
+        FencesCommand::History(history) => history::run(history, json),
     }
 }
 
-struct Session {
-    client: Client,
+struct AdminSession {
+    client: AdminClient,
     json: bool,
 }
 
-impl Session {
-    fn show(&self, name: &str) -> Result<(), Failed> {
-        let reply = self.look(name)?;
-        match array(&reply, "fences")? {
-            [] => Err(Failed::now(format!(
+impl AdminSession {
+    fn show(&self, name: &str) -> Result<(), CliError> {
+        let response = self.fence_page(name)?;
+        match array(&response, "fences")? {
+            [] => Err(CliError::runtime(format!(
                 "no token was seen for {}, or its mark was forgotten",
-                plain(name)
+                escape_controls(name)
             ))),
-            [fence, ..] => self.print(&reply, details(fence)),
+            [fence, ..] => self.print(&response, details(fence)),
         }
     }
 
-    fn waiting(&self) -> Result<(), Failed> {
-        let reply = self.get(&format!("{FENCES}/waiting"))?;
+    fn waiting(&self) -> Result<(), CliError> {
+        let response = self.get(&format!("{FENCES}/waiting"))?;
         let members = ["resource", "mark", "highest", "waiting", "waits_for"];
-        self.print(&reply, table(&members, array(&reply, "fences")?))
+        self.print(&response, table(&members, array(&response, "fences")?))
     }
 
-    fn gates(&self) -> Result<(), Failed> {
-        let reply = self.get("/api/v1/gates")?;
-        let mut gates = array(&reply, "gates")?.to_vec();
+    fn gates(&self) -> Result<(), CliError> {
+        let response = self.get("/api/v1/gates")?;
+        let mut gates = array(&response, "gates")?.to_vec();
         for gate in gates.iter_mut().filter(|gate| gate["this"] == true) {
             gate["name"] = format!("{} (this gate)", gate["name"].as_str().unwrap_or_default()).into();
         }
         let members = ["name", "state", "version", "since", "id", "wait_ms", "why"];
-        self.print(&reply, table(&members, &gates))
+        self.print(&response, table(&members, &gates))
     }
 
-    fn raise(&self, change: &Change) -> Result<(), Failed> {
+    fn raise(&self, change: &MarkChangeArgs) -> Result<(), CliError> {
         let fence = self.fence(&change.name)?;
         let (preview, step) = change.preview(&fence)?;
         let is_large = step > STEP_MAX;
@@ -130,14 +135,14 @@ impl Session {
             );
             change.confirm()?;
         }
-        let reply = self.post("raise", change, change.order())?;
+        let response = self.post("raise", change, change.request_body())?;
         if !is_large {
             eprintln!("{preview}");
         }
-        self.print(&reply, details(&reply.value))
+        self.print(&response, details(&response.value))
     }
 
-    fn reset(&self, change: &Change, reason: &str) -> Result<(), Failed> {
+    fn reset(&self, change: &MarkChangeArgs, reason: &str) -> Result<(), CliError> {
         let fence = self.fence(&change.name)?;
         let (preview, _) = change.preview(&fence)?;
         if !change.yes {
@@ -145,55 +150,55 @@ impl Session {
             change.confirm()?;
             // The question may have stood on the screen for long.
             if self.fence(&change.name)?["highest"] != fence["highest"] {
-                return Err(Failed::now(
+                return Err(CliError::runtime(
                     "mark-changed: the mark has changed since the question, so nothing was changed; run the command again",
                 ));
             }
         }
-        let mut order = change.order();
-        order["reason"] = reason.into();
-        let reply = self.post("reset", change, order)?;
-        let done = &reply.value;
+        let mut body = change.request_body();
+        body["reason"] = reason.into();
+        let response = self.post("reset", change, body)?;
+        let done = &response.value;
         let before = done["before"].as_str().unwrap_or("(none)");
         let [name, after, format] = [&done["resource"], &done["after"], &done["fence"]["format"]].map(cell);
-        self.print(&reply, format!("{name}: {before} -> {after} ({format})"))
+        self.print(&response, format!("{name}: {before} -> {after} ({format})"))
     }
 
-    fn audit(&self, limit: u64) -> Result<(), Failed> {
-        let reply = self.get(&format!("/api/v1/audit?limit={limit}"))?;
+    fn audit(&self, limit: u64) -> Result<(), CliError> {
+        let response = self.get(&format!("/api/v1/audit?limit={limit}"))?;
         let members = ["at", "resource", "from", "to", "by", "reason"];
-        self.print(&reply, table(&members, array(&reply, "audit")?))
+        self.print(&response, table(&members, array(&response, "audit")?))
     }
 
     /// A page with this fence alone. It is empty if the resource was never seen.
-    fn look(&self, name: &str) -> Result<Reply, Failed> {
+    fn fence_page(&self, name: &str) -> Result<AdminResponse, CliError> {
         self.get(&format!("{FENCES}?resource={}", encoded(name)))
     }
 
     /// This fence; null if the resource was never seen.
-    fn fence(&self, name: &str) -> Result<Value, Failed> {
-        let reply = self.look(name)?;
-        Ok(array(&reply, "fences")?.first().cloned().unwrap_or_default())
+    fn fence(&self, name: &str) -> Result<Value, CliError> {
+        let response = self.fence_page(name)?;
+        Ok(array(&response, "fences")?.first().cloned().unwrap_or_default())
     }
 
-    fn get(&self, path: &str) -> Result<Reply, Failed> {
+    fn get(&self, path: &str) -> Result<AdminResponse, CliError> {
         self.client
             .call("GET", path, None, TIME_LIMIT)?
             .error_for_status()
     }
 
-    fn post(&self, verb: &str, change: &Change, order: Value) -> Result<Reply, Failed> {
+    fn post(&self, verb: &str, change: &MarkChangeArgs, body: Value) -> Result<AdminResponse, CliError> {
         let path = format!("{FENCES}/{verb}");
-        self.client.post(&path, order, change.timeout + TIME_LIMIT)
+        self.client.post(&path, body, change.timeout + TIME_LIMIT)
     }
 
-    fn print(&self, reply: &Reply, text: String) -> Result<(), Failed> {
-        print(if self.json { &reply.text } else { &text })
+    fn print(&self, response: &AdminResponse, text: String) -> Result<(), CliError> {
+        print(if self.json { &response.text } else { &text })
     }
 }
 
-fn array<'r>(reply: &'r Reply, member: &str) -> Result<&'r [Value], Failed> {
-    let array = reply.value[member].as_array().ok_or_else(not_a_gate)?;
+fn array<'r>(response: &'r AdminResponse, member: &str) -> Result<&'r [Value], CliError> {
+    let array = response.value[member].as_array().ok_or_else(not_a_gate_error)?;
     Ok(array)
 }
 

@@ -11,10 +11,10 @@ use std::path::Path;
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 
-use self::accounts::Account;
+use self::accounts::UnixAccount;
 use super::admin_client::process_of;
-use crate::config::{Problem, Store};
-use crate::gate::Config;
+use crate::config::{ConfigProblem, LedgerConfig};
+use crate::gate::GateConfig;
 use crate::protocols;
 use crate::setup::draft::UNIT_FILE;
 
@@ -51,10 +51,10 @@ impl GateUser {
 
     /// The owner of the marks' folder, or else the user of the packaged service if `path` is its configuration.
     /// A service manager can give it further groups.
-    pub(super) fn of_files(path: &Path, config: &Config) -> Option<GateUser> {
+    pub(super) fn of_files(path: &Path, config: &GateConfig) -> Option<GateUser> {
         let marks = match &config.store {
-            Store::File { path } => fs::metadata(path).ok(),
-            Store::Etcd(_) | Store::Memory => None,
+            LedgerConfig::File { path } => fs::metadata(path).ok(),
+            LedgerConfig::Etcd(_) | LedgerConfig::Memory => None,
         };
         let Some(marks) = marks.filter(|marks| marks.uid() != ROOT) else {
             return GateUser::packaged().filter(|_| is_packaged(path));
@@ -65,21 +65,21 @@ impl GateUser {
             gid: marks.gid(),
             groups: Vec::new(),
         };
-        Some(Account::with_uid(marks.uid()).map_or(without_account, GateUser::from))
+        Some(UnixAccount::with_uid(marks.uid()).map_or(without_account, GateUser::from))
     }
 
     /// The user of `packaging/fencegate.service`.
     pub(super) fn packaged() -> Option<GateUser> {
-        Account::named(PACKAGED_USER).map(GateUser::from)
+        UnixAccount::named(PACKAGED_USER).map(GateUser::from)
     }
 
     /// `None` if this process can't try it.
     pub(super) fn can_read(&self, path: &Path) -> Option<bool> {
-        self.attempt(|| File::open(path).is_ok())
+        self.run_as(|| File::open(path).is_ok())
     }
 
     /// Runs `step` on a thread with this user's rights. `None` unless this process is root's.
-    pub(super) fn attempt<T: Send>(&self, step: impl FnOnce() -> T + Send) -> Option<T> {
+    pub(super) fn run_as<T: Send>(&self, step: impl FnOnce() -> T + Send) -> Option<T> {
         // A user namespace may have only this user, and then forbids a change of the groups.
         if self.uid == ROOT {
             return geteuid().is_root().then(step);
@@ -98,8 +98,8 @@ impl GateUser {
     }
 }
 
-impl From<Account> for GateUser {
-    fn from(account: Account) -> GateUser {
+impl From<UnixAccount> for GateUser {
+    fn from(account: UnixAccount) -> GateUser {
         GateUser {
             uid: account.uid,
             gid: account.gid,
@@ -110,7 +110,7 @@ impl From<Account> for GateUser {
 
 impl fmt::Display for GateUser {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match Account::with_uid(self.uid) {
+        match UnixAccount::with_uid(self.uid) {
             Some(account) => f.write_str(&account.name.to_string_lossy()),
             None => write!(f, "{}", self.uid),
         }
@@ -118,16 +118,21 @@ impl fmt::Display for GateUser {
 }
 
 /// A configuration that root can load, and the gate's user can't.
-pub(super) struct Unreadable {
+pub(super) struct UnreadableConfig {
     pub user: GateUser,
     /// A gate runs with these rights. Otherwise the user is inferred, and may have further groups.
     pub is_certain: bool,
-    problems: Vec<Problem>,
+    problems: Vec<ConfigProblem>,
 }
 
-impl Unreadable {
+impl UnreadableConfig {
     /// Loads `text` as the gate's user. Root has read it from `path` as `config`, and the gate has the file `in_use`.
-    pub(super) fn find(path: &Path, text: &str, config: &Config, in_use: &Path) -> Option<Unreadable> {
+    pub(super) fn find(
+        path: &Path,
+        text: &str,
+        config: &GateConfig,
+        in_use: &Path,
+    ) -> Option<UnreadableConfig> {
         let process = geteuid().is_root().then(|| process_of(in_use))?;
         let is_certain = process.is_some();
         let user = match process {
@@ -137,10 +142,10 @@ impl Unreadable {
         let file = path.display().to_string();
         // Any other file may be a draft, which gets its owner when it is installed.
         let is_installed = path == in_use && (is_certain || is_packaged(path));
-        let problems = user.attempt(|| {
+        let problems = user.run_as(|| {
             if is_installed && let Err(error) = File::open(path) {
                 let message = format!("the configuration can't be read: {error}");
-                return Some(vec![Problem {
+                return Some(vec![ConfigProblem {
                     file,
                     at: None,
                     message,
@@ -149,7 +154,7 @@ impl Unreadable {
             let loaded = protocols::parse(&file, text, &|name| std::env::var(name).ok());
             loaded.err().map(|problems| problems.0)
         })??;
-        Some(Unreadable {
+        Some(UnreadableConfig {
             user,
             is_certain,
             problems,
@@ -157,7 +162,7 @@ impl Unreadable {
     }
 }
 
-impl fmt::Display for Unreadable {
+impl fmt::Display for UnreadableConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for problem in &self.problems {
             writeln!(f, "{problem}")?;

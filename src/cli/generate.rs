@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use clap::Command;
 use clap_complete::Shell;
 
-use super::failed::{Failed, print};
+use super::error::{CliError, print};
 
 /// What `fencegate generate` makes.
 #[derive(clap::Subcommand)]
-pub(super) enum Verb {
+pub(super) enum GenerateCommand {
     /// Print the completions for a shell.
     Completions {
         /// The shell.
@@ -23,22 +23,22 @@ pub(super) enum Verb {
 }
 
 /// Describes `program`.
-pub(super) fn run(verb: &Verb, program: &Command) -> Result<(), Failed> {
+pub(super) fn run(command: &GenerateCommand, program: &Command) -> Result<(), CliError> {
     // Completions would also offer the hidden commands.
-    let verbs = program.get_subcommands().filter(|verb| !verb.is_hide_set());
+    let subcommands = program.get_subcommands().filter(|command| !command.is_hide_set());
     let mut public = Command::new("fencegate")
         .version(env!("CARGO_PKG_VERSION"))
         .about(env!("CARGO_PKG_DESCRIPTION"))
         .subcommand_required(true)
-        .subcommands(verbs.cloned());
-    match verb {
-        Verb::Completions { shell } => {
+        .subcommands(subcommands.cloned());
+    match command {
+        GenerateCommand::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(*shell, &mut public, "fencegate", &mut script);
             print(&String::from_utf8_lossy(&script))
         }
-        Verb::Man { folder } => std::fs::create_dir_all(folder)
+        GenerateCommand::Man { folder } => std::fs::create_dir_all(folder)
             .and_then(|()| clap_mangen::generate_to(public, folder))
-            .map_err(|error| Failed::now(format!("{} can't be written: {error}", folder.display()))),
+            .map_err(|error| CliError::runtime(format!("{} can't be written: {error}", folder.display()))),
     }
 }

@@ -26,9 +26,9 @@ pub(super) fn add_to(program: Command) -> Command {
     for (heading, names) in GROUPS {
         let _infallible = writeln!(template, "{header}{heading}:{header:#}");
         // A build may lack the demo.
-        for verb in names.iter().filter_map(|name| program.find_subcommand(name)) {
-            let name = verb.get_name();
-            let about = verb.get_about().unwrap_or_default();
+        for subcommand in names.iter().filter_map(|name| program.find_subcommand(name)) {
+            let name = subcommand.get_name();
+            let about = subcommand.get_about().unwrap_or_default();
             let _infallible = writeln!(template, "  {literal}{name:<9}{literal:#}  {about}");
         }
         template.push('\n');
@@ -42,9 +42,14 @@ mod tests {
     #[test]
     fn the_help_lists_each_public_command_once() {
         let help = super::super::command().render_help().to_string();
-        for verb in super::super::command().get_subcommands() {
-            let count = help.matches(&format!("\n  {} ", verb.get_name())).count();
-            assert_eq!(count, usize::from(!verb.is_hide_set()), "{}", verb.get_name());
+        for subcommand in super::super::command().get_subcommands() {
+            let count = help.matches(&format!("\n  {} ", subcommand.get_name())).count();
+            assert_eq!(
+                count,
+                usize::from(!subcommand.is_hide_set()),
+                "{}",
+                subcommand.get_name()
+            );
         }
     }
 }

@@ -1,17 +1,17 @@
 //! `fencegate guard`: prints the migration that installs or removes the guard of a table. It connects to nothing.
 
-use super::failed::{Failed, print};
-use crate::setup::guard::{Guard, Migration, Pattern, Policy, Product, TableName};
+use super::error::{CliError, print};
+use crate::setup::guard::{GuardMigration, GuardPolicy, RowPattern, SqlProduct, TableGuard, TableName};
 
 #[derive(clap::Args)]
-pub(super) struct Arguments {
+pub(super) struct GuardArgs {
     /// The kind of server.
     #[arg(value_enum)]
-    database: Database,
+    database: DatabaseArg,
     /// TABLE or SCHEMA.TABLE, in the case that the catalogue has. Put double quotes around a name with a dot.
     table: TableName,
     /// The name of a row's lock, with columns in braces: order/{id}. For a binary key, write {id:hex} or {id:uuid}.
-    pattern: Pattern,
+    pattern: RowPattern,
     /// A new row needs its lock too.
     #[arg(long)]
     inserts: bool,
@@ -20,14 +20,14 @@ pub(super) struct Arguments {
     remove: bool,
     /// What is printed.
     #[arg(long, value_enum, default_value = "sql")]
-    format: Format,
+    format: MigrationFormat,
     /// The migration before this one: APP.NAME for Django, a revision for Alembic.
     #[arg(long, value_name = "MIGRATION")]
     after: Option<String>,
 }
 
 #[derive(clap::ValueEnum, Clone, Copy)]
-enum Database {
+enum DatabaseArg {
     #[value(alias = "postgresql")]
     Postgres,
     Mysql,
@@ -35,7 +35,7 @@ enum Database {
 }
 
 #[derive(clap::ValueEnum, Clone, Copy)]
-enum Format {
+enum MigrationFormat {
     /// For psql, mysql and Flyway.
     Sql,
     /// A migration of Django, with both directions.
@@ -44,33 +44,35 @@ enum Format {
     Alembic,
 }
 
-pub(super) fn run(arguments: Arguments) -> Result<(), Failed> {
+pub(super) fn run(arguments: GuardArgs) -> Result<(), CliError> {
     let product = match arguments.database {
-        Database::Postgres => Product::Postgres,
-        Database::Mysql => Product::Mysql,
-        Database::Mariadb => Product::Mariadb,
+        DatabaseArg::Postgres => SqlProduct::Postgres,
+        DatabaseArg::Mysql => SqlProduct::Mysql,
+        DatabaseArg::Mariadb => SqlProduct::Mariadb,
     };
-    let guard = Guard {
+    let guard = TableGuard {
         table: arguments.table,
-        policy: Policy {
+        policy: GuardPolicy {
             pattern: arguments.pattern,
             covers_inserts: arguments.inserts,
         },
     };
-    let mut migration = Migration::installing(product, &guard);
+    let mut migration = GuardMigration::installing(product, &guard);
     if arguments.remove {
         migration.reverse();
     }
     print(&match (arguments.format, arguments.after.as_deref()) {
-        (Format::Sql, None) => migration.sql(),
-        (Format::Sql, Some(_)) => return Err(Failed::wrong("--after needs --format django or alembic")),
-        (Format::Django, after) => migration.django(after.map(app_and_name).transpose()?),
-        (Format::Alembic, after) => migration.alembic(after),
+        (MigrationFormat::Sql, None) => migration.sql(),
+        (MigrationFormat::Sql, Some(_)) => {
+            return Err(CliError::usage("--after needs --format django or alembic"));
+        }
+        (MigrationFormat::Django, after) => migration.django(after.map(app_and_name).transpose()?),
+        (MigrationFormat::Alembic, after) => migration.alembic(after),
     })
 }
 
-fn app_and_name(text: &str) -> Result<(&str, &str), Failed> {
+fn app_and_name(text: &str) -> Result<(&str, &str), CliError> {
     text.trim_end_matches(".py")
         .split_once('.')
-        .ok_or_else(|| Failed::wrong("for Django, --after needs APP.NAME, for example shop.0001_initial"))
+        .ok_or_else(|| CliError::usage("for Django, --after needs APP.NAME, for example shop.0001_initial"))
 }

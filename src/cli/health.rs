@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use super::admin_client::AdminOptions;
-use super::failed::Failed;
-use super::text::plain;
+use super::error::CliError;
+use super::text::escape_controls;
 
 /// The arguments of `fencegate health`.
 #[derive(clap::Args)]
-pub(super) struct Arguments {
+pub(super) struct HealthArgs {
     #[command(flatten)]
     admin: AdminOptions,
     /// Ask whether the gate accepts writes. A standby instance is alive, but not ready.
@@ -27,7 +27,7 @@ pub(super) struct Arguments {
 }
 
 /// Succeeds if the gate is alive, or ready.
-pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
+pub(super) fn run(arguments: &HealthArgs) -> Result<(), CliError> {
     let path = match (arguments.upstreams, arguments.store) {
         (true, true) => "/readyz?upstreams&store",
         (true, false) if arguments.unfenced => "/readyz?upstreams&unfenced",
@@ -38,12 +38,12 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         (false, false) => "/healthz",
     };
     let client = arguments.admin.client()?;
-    let reply = client.call("GET", path, None, TIME_LIMIT)?;
-    match reply.status {
+    let response = client.call("GET", path, None, TIME_LIMIT)?;
+    match response.status {
         200 => Ok(()),
-        status => Err(Failed::now(format!(
+        status => Err(CliError::runtime(format!(
             "{path}: {status} {}",
-            plain(reply.text.trim())
+            escape_controls(response.text.trim())
         ))),
     }
 }

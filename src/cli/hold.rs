@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use super::job::{Job, JobVerb};
+use super::job::{JobArgs, JobCommand};
 use crate::hold;
 
 /// The arguments of `fencegate hold`.
@@ -13,12 +13,12 @@ use crate::hold;
     the lock; 76 the lock was lost, the term has ended, the gate refused a claim or a write, --direct refused a connection, or the command was unprotected or has lost a write under --strict; 124 --at-most has ended the command; 125 hold itself failed; 126 the command can't be run; 127 the command \
     doesn't exist."
 )]
-pub(super) struct Arguments {
+pub(super) struct HoldArgs {
     #[command(flatten)]
-    job: Job<Arguments>,
+    job: JobArgs<HoldArgs>,
 }
 
-impl JobVerb for Arguments {
+impl JobCommand for HoldArgs {
     const NAME: &str = "hold";
 
     fn takes(_key: &str) -> bool {
@@ -27,11 +27,11 @@ impl JobVerb for Arguments {
 }
 
 /// Runs a command under a lock.
-pub(super) fn run(arguments: &Arguments) -> ExitCode {
+pub(super) fn run(arguments: &HoldArgs) -> ExitCode {
     match arguments.job.options() {
         Ok(options) => hold::run(&options),
-        Err(failed) => {
-            eprintln!("{}", failed.message);
+        Err(error) => {
+            eprintln!("{}", error.message);
             ExitCode::from(hold::FAILED)
         }
     }

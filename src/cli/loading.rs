@@ -4,35 +4,35 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use super::USUAL_FILE;
-use super::failed::Failed;
-use crate::config::{self, Problem};
-use crate::gate::Config;
+use super::DEFAULT_CONFIG_FILE;
+use super::error::CliError;
+use crate::config::{self, ConfigProblem};
+use crate::gate::GateConfig;
 use crate::protocols;
 use crate::setup::draft::{UNIT_FILE, UNIT_VARIABLES};
 
 /// Loads a configuration, with its warnings.
-pub(super) fn load(path: &Path) -> Result<(Config, Vec<Problem>), Failed> {
-    protocols::load(path).map_err(|problems| unloaded(path, &problems))
+pub(super) fn load(path: &Path) -> Result<(GateConfig, Vec<ConfigProblem>), CliError> {
+    protocols::load(path).map_err(|problems| load_error(path, &problems))
 }
 
 /// Loads a configuration for a verb that opens neither its store nor its log.
-pub(super) fn load_for_client(path: &Path) -> Result<Config, Failed> {
+pub(super) fn load_for_client(path: &Path) -> Result<GateConfig, CliError> {
     match config::load_for_client(path, protocols::PROTOCOLS) {
         Ok((config, _warnings)) => Ok(config),
-        Err(problems) => Err(unloaded(path, &problems)),
+        Err(problems) => Err(load_error(path, &problems)),
     }
 }
 
-fn unloaded(path: &Path, problems: &config::Problems) -> Failed {
-    let cure = match path.ends_with(USUAL_FILE) && !path.exists() {
+fn load_error(path: &Path, problems: &config::ConfigError) -> CliError {
+    let hint = match path.ends_with(DEFAULT_CONFIG_FILE) && !path.exists() {
         true => format!(
             "\nName the configuration with -c FILE, or write one with `fencegate init`.\n{}",
             option_for_unit()
         ),
-        false => cure_for_unit(path),
+        false => hint_for_unit(path),
     };
-    Failed::wrong(format!("{problems}{cure}"))
+    CliError::usage(format!("{problems}{hint}"))
 }
 
 /// Only root can see whether the unit has a configuration, so this doesn't depend on it.
@@ -41,7 +41,7 @@ pub(super) fn option_for_unit() -> String {
 }
 
 /// A further line, if `path` is the unit's configuration, and may need something that the unit has and this process lacks.
-pub(super) fn cure_for_unit(path: &Path) -> String {
+pub(super) fn hint_for_unit(path: &Path) -> String {
     // systemd sets this variable for the unit's own commands.
     if path != Path::new(UNIT_FILE) || std::env::var_os("STATE_DIRECTORY").is_some() {
         return String::new();
@@ -56,6 +56,6 @@ pub(super) fn cure_for_unit(path: &Path) -> String {
 }
 
 /// Whether a warning says that the marks may be in another folder than the user thinks.
-pub(super) fn is_about_the_folder(warning: &Problem) -> bool {
+pub(super) fn is_about_the_folder(warning: &ConfigProblem) -> bool {
     warning.message.starts_with("store.path: ")
 }

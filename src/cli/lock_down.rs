@@ -4,19 +4,19 @@ use std::process::Command;
 
 use ipnet::IpNet;
 
-use super::failed::{Failed, print};
+use super::error::{CliError, print};
 use super::init;
-use super::text::plain;
-use crate::setup::draft::existing::{Existing, Listener};
-use crate::setup::lock_down::{self, ALIAS, Direction, Request, Step};
+use super::text::escape_controls;
+use crate::setup::draft::existing::{ExistingConfig, ExistingListener};
+use crate::setup::lock_down::{self, ALIAS, LockDownDirection, LockDownOptions, LockDownStep};
 
 #[derive(clap::Args)]
-pub(super) struct Arguments {
+pub(super) struct LockDownArgs {
     /// The listeners whose stores are meant. If left out, all.
     #[arg(value_name = "LISTENER")]
     listeners: Vec<String>,
     #[command(flatten)]
-    file: super::Configured,
+    file: super::ConfigFileArg,
     /// The way back: open the stores to the job again.
     #[arg(long)]
     undo: bool,
@@ -37,75 +37,78 @@ pub(super) struct Arguments {
     migrate: bool,
 }
 
-pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
+pub(super) fn run(arguments: &LockDownArgs) -> Result<(), CliError> {
     let runtime = super::runtime()?;
     if arguments.migrate {
-        let request = arguments.request()?;
+        let options = arguments.options()?;
         runtime.block_on(init::migrate(
             &arguments.file.config,
-            &arguments.chosen(&request)?,
+            &arguments.chosen(&options)?,
         ))?;
     }
-    let request = arguments.request()?;
-    let (steps, failures) = runtime.block_on(steps_of(&request, &arguments.chosen(&request)?));
+    let options = arguments.options()?;
+    let (steps, failures) = runtime.block_on(steps_of(&options, &arguments.chosen(&options)?));
     let wants_script = arguments.script || arguments.run;
     if !wants_script && !steps.is_empty() {
         let texts = Vec::from_iter(steps.iter().map(|step| &*step.text));
-        print(&Vec::from_iter(texts.join("\n\n").lines().map(plain)).join("\n"))?;
+        print(&Vec::from_iter(texts.join("\n\n").lines().map(escape_controls)).join("\n"))?;
     }
     match &steps[..] {
-        _ if !failures.is_empty() => Err(Failed::now(
-            Vec::from_iter(failures.iter().flat_map(|text| text.lines()).map(plain)).join("\n"),
+        _ if !failures.is_empty() => Err(CliError::runtime(
+            Vec::from_iter(failures.iter().flat_map(|text| text.lines()).map(escape_controls)).join("\n"),
         )),
-        [] => Err(Failed::now(
+        [] => Err(CliError::runtime(
             "no listener of this file has a rule that fences anything",
         )),
         _ if !wants_script => Ok(()),
         [
-            Step {
+            LockDownStep {
                 script: Some(script), ..
             },
         ] if arguments.run => run_script(script),
         [
-            Step {
+            LockDownStep {
                 script: Some(script), ..
             },
         ] => print(script),
-        [_] => Err(Failed::wrong(
+        [_] => Err(CliError::usage(
             "this listener has no script; leave out --script and --run to see its steps",
         )),
-        _ => Err(Failed::wrong("these listeners have different steps; name one")),
+        _ => Err(CliError::usage("these listeners have different steps; name one")),
     }
 }
 
-impl Arguments {
-    fn request(&self) -> Result<Request, Failed> {
+impl LockDownArgs {
+    fn options(&self) -> Result<LockDownOptions, CliError> {
         let config = super::load_for_client(&self.file.config)?;
-        let request =
-            Existing::read(config.as_json()).and_then(|existing| Request::new(&self.file.config, existing));
-        let mut request = request.map_err(|error| Failed::now(error.to_string()))?;
-        request.direction = if self.undo {
-            Direction::Open
+        let options = ExistingConfig::read(config.as_json())
+            .and_then(|existing| LockDownOptions::new(&self.file.config, existing));
+        let mut options = options.map_err(|error| CliError::runtime(error.to_string()))?;
+        options.direction = if self.undo {
+            LockDownDirection::Open
         } else {
-            Direction::Close
+            LockDownDirection::Close
         };
-        request.gates = self.gate.concat();
-        request.alias.clone_from(&self.alias);
-        Ok(request)
+        options.gates = self.gate.concat();
+        options.alias.clone_from(&self.alias);
+        Ok(options)
     }
 
-    fn chosen<'r>(&self, request: &'r Request) -> Result<Vec<&'r Listener>, Failed> {
-        let chosen = request.listeners(&self.listeners);
-        chosen.map_err(|error| Failed::wrong(plain(&error.to_string())))
+    fn chosen<'r>(&self, options: &'r LockDownOptions) -> Result<Vec<&'r ExistingListener>, CliError> {
+        let chosen = options.listeners(&self.listeners);
+        chosen.map_err(|error| CliError::usage(escape_controls(&error.to_string())))
     }
 }
 
 /// A store that can't be asked doesn't hide the steps of the others.
-async fn steps_of(request: &Request, listeners: &[&Listener]) -> (Vec<Step>, Vec<String>) {
+async fn steps_of(
+    options: &LockDownOptions,
+    listeners: &[&ExistingListener],
+) -> (Vec<LockDownStep>, Vec<String>) {
     let mut steps = Vec::new();
     let mut failures = Vec::new();
     for listener in listeners {
-        match lock_down::step(listener, request).await {
+        match lock_down::step(listener, options).await {
             Ok(step) if steps.contains(&step) => {}
             Ok(step) => steps.push(step),
             Err(error) => failures.push(format!("no step for the listener {}: {error}", listener.name)),
@@ -115,7 +118,7 @@ async fn steps_of(request: &Request, listeners: &[&Listener]) -> (Vec<Step>, Vec
 }
 
 /// The script has no secret, so it may stand in the arguments. It gets no input, which could be the caller's own script.
-fn run_script(script: &str) -> Result<(), Failed> {
+fn run_script(script: &str) -> Result<(), CliError> {
     let mut command = Command::new("sh");
     command.args(["-c", script]).stdin(std::process::Stdio::null());
     if let Ok(program) = std::env::current_exe() {
@@ -123,8 +126,8 @@ fn run_script(script: &str) -> Result<(), Failed> {
     }
     match command.status() {
         Ok(status) if status.success() => Ok(()),
-        Ok(_) => Err(Failed::now("the lock-down's script has not finished")),
-        Err(error) => Err(Failed::now(format!(
+        Ok(_) => Err(CliError::runtime("the lock-down's script has not finished")),
+        Err(error) => Err(CliError::runtime(format!(
             "sh can't be started: {error}; print the script with --script"
         ))),
     }

@@ -6,9 +6,9 @@ mod bypass;
 mod check;
 #[cfg(feature = "demo")]
 pub mod demo;
+mod error;
 mod examples;
 mod explain;
-mod failed;
 mod fences;
 mod gate_user;
 mod generate;
@@ -39,77 +39,77 @@ use clap::error::ContextValue;
 use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use tokio::runtime::Runtime;
 
-use self::failed::Failed;
+use self::error::CliError;
 use self::loading::{is_about_the_folder, load, load_for_client};
-use crate::base::url::Parts;
+use crate::base::url::UrlParts;
 use crate::net::task;
 use crate::{config, server};
 
 /// A reverse proxy that checks fencing tokens in front of an unmodified store.
 #[derive(Parser)]
 #[command(name = "fencegate", version = VERSION, about, arg_required_else_help = true)]
-struct Arguments {
+struct CliArgs {
     #[command(subcommand)]
-    verb: Verb,
+    verb: CliCommand,
 }
 
 /// The version, the commit and the kind of build, from `build.rs`.
 const VERSION: &str = env!("FENCEGATE_VERSION");
 
 #[derive(Subcommand)]
-enum Verb {
+enum CliCommand {
     /// Look at your stores, write a configuration for them, and print the next commands.
-    Init(Box<init::Arguments>),
+    Init(Box<init::InitArgs>),
     /// Run the gate.
-    Serve(Configured),
+    Serve(ConfigFileArg),
     /// Check a configuration.
-    Check(check::Arguments),
+    Check(check::CheckArgs),
     /// Say what the gate would do with a request, and why. For Redis, it asks the server about the command.
-    Explain(explain::Arguments),
+    Explain(explain::ExplainArgs),
     /// Print the configuration's JSON Schema, its reference, an example with every key, or the keys of a job's file.
-    Schema(schema::Arguments),
+    Schema(schema::SchemaArgs),
     /// List, show, raise and reset the fences of a running gate, or read their history from its log.
-    Fences(fences::Arguments),
+    Fences(fences::FencesArgs),
     /// Show the requests that a running gate has observed, refused or left unmatched, and what enforcing would do.
-    Traffic(traffic::Arguments),
+    Traffic(traffic::TrafficArgs),
     /// Tell a running gate to read its configuration again.
-    Reload(reload::Arguments),
+    Reload(reload::ReloadArgs),
     /// Say whether a running gate is alive.
-    Health(health::Arguments),
+    Health(health::HealthArgs),
     /// Run a command under a lock: a flock for several hosts. With a gate, its writes get the lock's token.
-    Hold(hold::Arguments),
+    Hold(hold::HoldArgs),
     /// Show who has the lock of a job, and how its last runs have ended.
-    Status(status::Arguments),
+    Status(status::StatusArgs),
     /// Print the steps that close the stores of a configuration to direct writes, or the way back.
-    LockDown(lock_down::Arguments),
+    LockDown(lock_down::LockDownArgs),
     /// Print the SQL of triggers that refuse a change of a row without the token of that row's lock.
-    Guard(guard::Arguments),
+    Guard(guard::GuardArgs),
     /// Show on your own store that a late write is refused. It takes the arguments of hold, without a command.
-    Verify(verify::Arguments),
+    Verify(verify::VerifyArgs),
     /// Try a harmless write directly at the store, and say whether a job could go past the gate.
-    Bypass(bypass::Arguments),
+    Bypass(bypass::BypassArgs),
     /// Inspect, export and import the marks while no gate runs on them.
-    Store(store::Arguments),
+    Store(store::StoreArgs),
     /// Make shell completions or manual pages.
     #[command(subcommand)]
-    Generate(generate::Verb),
+    Generate(generate::GenerateCommand),
     /// Show a late write that damages a store, and the same write refused by the gate.
     #[cfg(feature = "demo")]
     Demo(demo::DemoArgs),
     /// The demo's store.
     #[cfg(feature = "demo")]
     #[command(hide = true)]
-    DemoStore(demo::StoreArgs),
+    DemoStore(demo::DemoStoreArgs),
     /// One of the demo's workers.
     #[cfg(feature = "demo")]
     #[command(hide = true)]
-    DemoWorker(demo::WorkerArgs),
+    DemoWorker(demo::DemoWorkerArgs),
 }
 
 #[derive(clap::Args)]
-struct Configured {
+struct ConfigFileArg {
     /// The configuration.
-    #[arg(short, long, value_name = "FILE", default_value = USUAL_FILE)]
+    #[arg(short, long, value_name = "FILE", default_value = DEFAULT_CONFIG_FILE)]
     config: PathBuf,
 }
 
@@ -121,19 +121,19 @@ pub fn run() -> ExitCode {
     // process.
     server::outlive_size_limit();
     let matches = with_home(command()).try_get_matches();
-    match matches.and_then(|matches| Arguments::from_arg_matches(&matches)) {
-        Ok(arguments) => execute(arguments.verb).unwrap_or_else(|failed| failed.report()),
+    match matches.and_then(|matches| CliArgs::from_arg_matches(&matches)) {
+        Ok(arguments) => execute(arguments.verb).unwrap_or_else(|error| error.report()),
         Err(error) => refuse_arguments(&error),
     }
 }
 
 fn command() -> Command {
-    groups::add_to(examples::add_to(Arguments::command()))
+    groups::add_to(examples::add_to(CliArgs::command()))
 }
 
 /// Lets every path begin with `~/`. A shell doesn't replace it in `--config=~/x`, and systemd never does.
 fn with_home(command: Command) -> Command {
-    let file = |path| config::file_named(path, std::env::var_os("HOME").as_deref());
+    let file = |path| config::resolve_file_path(path, std::env::var_os("HOME").as_deref());
     command.mut_subcommands(with_home).mut_args(|argument| {
         match argument.get_value_parser().type_id() == TypeId::of::<PathBuf>() {
             true => argument.value_parser(PathBufValueParser::new().try_map(file)),
@@ -142,31 +142,31 @@ fn with_home(command: Command) -> Command {
     })
 }
 
-fn execute(verb: Verb) -> Result<ExitCode, Failed> {
-    match verb {
-        Verb::Serve(arguments) => return serve::run(&arguments.config),
-        Verb::Bypass(arguments) => return bypass::run(&arguments),
-        Verb::Verify(arguments) => return verify::run(&arguments),
-        Verb::Status(arguments) => return status::run(&arguments),
-        Verb::Traffic(arguments) => return traffic::run(&arguments),
-        Verb::Hold(arguments) => return Ok(hold::run(&arguments)),
+fn execute(subcommand: CliCommand) -> Result<ExitCode, CliError> {
+    match subcommand {
+        CliCommand::Serve(arguments) => return serve::run(&arguments.config),
+        CliCommand::Bypass(arguments) => return bypass::run(&arguments),
+        CliCommand::Verify(arguments) => return verify::run(&arguments),
+        CliCommand::Status(arguments) => return status::run(&arguments),
+        CliCommand::Traffic(arguments) => return traffic::run(&arguments),
+        CliCommand::Hold(arguments) => return Ok(hold::run(&arguments)),
         #[cfg(feature = "demo")]
-        Verb::Demo(arguments) => return Ok(demo::run(&arguments)),
+        CliCommand::Demo(arguments) => return Ok(demo::run(&arguments)),
         #[cfg(feature = "demo")]
-        Verb::DemoStore(arguments) => return Ok(demo::run_store(&arguments)),
+        CliCommand::DemoStore(arguments) => return Ok(demo::run_store(&arguments)),
         #[cfg(feature = "demo")]
-        Verb::DemoWorker(arguments) => return Ok(demo::run_worker(&arguments)),
-        Verb::Check(arguments) => check::run(&arguments),
-        Verb::Explain(arguments) => explain::run(&arguments),
-        Verb::Fences(arguments) => fences::run(&arguments),
-        Verb::Generate(verb) => generate::run(&verb, &command()),
-        Verb::Guard(arguments) => guard::run(arguments),
-        Verb::Health(arguments) => health::run(&arguments),
-        Verb::Init(arguments) => init::run(&arguments),
-        Verb::LockDown(arguments) => lock_down::run(&arguments),
-        Verb::Reload(arguments) => reload::run(&arguments),
-        Verb::Schema(arguments) => schema::run(&arguments),
-        Verb::Store(arguments) => store::run(&arguments),
+        CliCommand::DemoWorker(arguments) => return Ok(demo::run_worker(&arguments)),
+        CliCommand::Check(arguments) => check::run(&arguments),
+        CliCommand::Explain(arguments) => explain::run(&arguments),
+        CliCommand::Fences(arguments) => fences::run(&arguments),
+        CliCommand::Generate(subcommand) => generate::run(&subcommand, &command()),
+        CliCommand::Guard(arguments) => guard::run(arguments),
+        CliCommand::Health(arguments) => health::run(&arguments),
+        CliCommand::Init(arguments) => init::run(&arguments),
+        CliCommand::LockDown(arguments) => lock_down::run(&arguments),
+        CliCommand::Reload(arguments) => reload::run(&arguments),
+        CliCommand::Schema(arguments) => schema::run(&arguments),
+        CliCommand::Store(arguments) => store::run(&arguments),
     }?;
     Ok(ExitCode::SUCCESS)
 }
@@ -184,8 +184,10 @@ fn refuse_arguments(error: &clap::Error) -> ExitCode {
         text if text == error.to_string() => drop(error.print()),
         text => eprint!("{text}"),
     }
-    let is_hold = std::env::args_os().nth(1).is_some_and(|verb| verb == "hold");
-    ExitCode::from(if is_hold { crate::hold::FAILED } else { WRONG })
+    let is_hold = std::env::args_os()
+        .nth(1)
+        .is_some_and(|subcommand| subcommand == "hold");
+    ExitCode::from(if is_hold { crate::hold::FAILED } else { EXIT_USAGE })
 }
 
 /// The error's text, with `…` for each argument that may have a password.
@@ -195,7 +197,7 @@ fn without_secrets(error: &clap::Error) -> String {
         if let ContextValue::String(argument) = value
             && (argument.contains('@') || argument.contains(":/") && argument.contains(['=', ' ', '%']))
         {
-            let shown = Parts::split(argument).map_or("…".into(), |url| format!("{}://…", url.scheme));
+            let shown = UrlParts::split(argument).map_or("…".into(), |url| format!("{}://…", url.scheme));
             for spelling in [argument.clone(), argument.escape_debug().to_string()] {
                 text = text.replace(&spelling, &shown);
             }
@@ -205,13 +207,13 @@ fn without_secrets(error: &clap::Error) -> String {
 }
 
 /// A runtime for verbs that talk to other programs. It runs on the thread that blocks on it.
-fn runtime() -> Result<Runtime, Failed> {
-    task::runtime().map_err(|error| Failed::now(format!("the async runtime can't be started: {error}")))
+fn runtime() -> Result<Runtime, CliError> {
+    task::runtime().map_err(|error| CliError::runtime(format!("the async runtime can't be started: {error}")))
 }
 
 /// The configuration that `init` writes.
-const USUAL_FILE: &str = "fence.yaml";
+const DEFAULT_CONFIG_FILE: &str = "fence.yaml";
 /// The verb failed while it ran.
-const FAILED: u8 = 1;
+const EXIT_FAILURE: u8 = 1;
 /// The configuration or the arguments are wrong.
-const WRONG: u8 = 2;
+const EXIT_USAGE: u8 = 2;

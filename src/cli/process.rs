@@ -10,24 +10,24 @@ use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 
 use crate::base::clock::wall_ms;
-use crate::cli::failed::Failed;
+use crate::cli::error::CliError;
 
 /// How long anything may take before it counts as failed.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Adds what the system says to what can't be done.
-pub fn because<E: std::fmt::Display>(what: impl std::fmt::Display) -> impl FnOnce(E) -> Failed {
-    move |error| Failed::now(format!("{what}\n  because: {error}"))
+pub fn with_context<E: std::fmt::Display>(what: impl std::fmt::Display) -> impl FnOnce(E) -> CliError {
+    move |error| CliError::runtime(format!("{what}\n  because: {error}"))
 }
 
 /// This program, to be run with other arguments.
-pub fn this_program() -> Result<Command, Failed> {
-    let program = std::env::current_exe().map_err(because("this program can't be found"))?;
+pub fn this_program() -> Result<Command, CliError> {
+    let program = std::env::current_exe().map_err(with_context("this program can't be found"))?;
     Ok(Command::new(program))
 }
 
 /// Starts a process. It is killed when its [`Child`] is dropped, and when this process dies.
-pub fn start(command: &mut Command) -> Result<Child, Failed> {
+pub fn start(command: &mut Command) -> Result<Child, CliError> {
     let parent = rustix::process::getpid();
     command.kill_on_drop(true);
     // SAFETY: between fork and exec only system calls are made, and nothing is allocated.
@@ -45,12 +45,12 @@ pub fn start(command: &mut Command) -> Result<Child, Failed> {
         });
     }
     let started = command.spawn();
-    started.map_err(because(format!("{:?} can't be started", command.as_std())))
+    started.map_err(with_context(format!("{:?} can't be started", command.as_std())))
 }
 
 /// Starts a program whose output goes to a file.
-pub fn start_logged(command: &mut Command, log: &Path) -> Result<Child, Failed> {
-    let unwritten = || because(format!("{} can't be written", log.display()));
+pub fn start_logged(command: &mut Command, log: &Path) -> Result<Child, CliError> {
+    let unwritten = || with_context(format!("{} can't be written", log.display()));
     let out = std::fs::File::create(log).map_err(unwritten())?;
     let err = out.try_clone().map_err(unwritten())?;
     start(command.stdin(Stdio::null()).stdout(out).stderr(err))
@@ -58,27 +58,27 @@ pub fn start_logged(command: &mut Command, log: &Path) -> Result<Child, Failed> 
 
 /// Sends a signal: SIGSTOP stops a process where it stands, SIGCONT lets it go on.
 #[cfg(feature = "demo")]
-pub fn signal(process: &Child, signal: Signal) -> Result<(), Failed> {
+pub fn signal(process: &Child, signal: Signal) -> Result<(), CliError> {
     use rustix::process::{Pid, kill_process};
     // The child has not been waited for, so no other process can have its id.
     let id = process.id().and_then(|id| Pid::from_raw(id.cast_signed()));
     match id.map(|id| kill_process(id, signal)) {
         Some(Ok(())) => Ok(()),
-        _ => Err(Failed::now("a process of the demo has ended too early")),
+        _ => Err(CliError::runtime("a process of the demo has ended too early")),
     }
 }
 
-/// Looks every few milliseconds until `look` finds something. Fails with the end of the log when the process
+/// Looks every few milliseconds until `probe` finds something. Fails with the end of the log when the process
 /// ends first, or takes too long.
 pub async fn wait_for<T>(
     what: &str,
     process: &mut Child,
     log: &Path,
-    mut look: impl AsyncFnMut() -> Option<T>,
-) -> Result<T, Failed> {
-    let deadline = Instant::now() + PATIENCE;
+    mut probe: impl AsyncFnMut() -> Option<T>,
+) -> Result<T, CliError> {
+    let deadline = Instant::now() + TIMEOUT;
     loop {
-        if let Some(found) = look().await {
+        if let Some(found) = probe().await {
             return Ok(found);
         }
         let ended = process.try_wait().ok().flatten();
@@ -87,24 +87,24 @@ pub async fn wait_for<T>(
             let text = std::fs::read_to_string(log).unwrap_or_default();
             let lines: Vec<&str> = text.lines().collect();
             let end = lines[lines.len().saturating_sub(5)..].join("\n");
-            return Err(Failed::now(format!("{what} did not start: {how}\n{end}")));
+            return Err(CliError::runtime(format!("{what} did not start: {how}\n{end}")));
         }
         sleep(Duration::from_millis(10)).await;
     }
 }
 
 /// Makes a folder that only this user can read.
-pub fn make_folder(verb: &str) -> Result<PathBuf, Failed> {
-    let name = format!("fencegate-{verb}-{}-{}", std::process::id(), wall_ms());
+pub fn make_folder(command: &str) -> Result<PathBuf, CliError> {
+    let name = format!("fencegate-{command}-{}-{}", std::process::id(), wall_ms());
     let path = std::env::temp_dir().join(name);
     let made = std::fs::DirBuilder::new().mode(0o700).create(&path);
-    made.map_err(because(format!("{} can't be made", path.display())))?;
+    made.map_err(with_context(format!("{} can't be made", path.display())))?;
     Ok(path)
 }
 
 /// Waits until all children have ended. Each was killed when its [`Child`] was dropped.
 #[cfg(feature = "demo")]
-pub fn wait_for_the_end() {
+pub fn reap_children() {
     use rustix::process::{WaitOptions, wait};
     while wait(WaitOptions::empty()).is_ok() {}
 }

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::admin_client::{AdminOptions, Client};
-use super::failed::{Failed, print};
-use super::text::plain;
+use super::admin_client::{AdminClient, AdminOptions};
+use super::error::{CliError, print};
+use super::text::escape_controls;
 use crate::server::admin::OLD_WRITES_WAIT_MAX;
 use crate::server::summary;
 
 /// The arguments of `fencegate reload`.
 #[derive(clap::Args)]
-pub(super) struct Arguments {
+pub(super) struct ReloadArgs {
     #[command(flatten)]
     admin: AdminOptions,
     /// Stop fencing requests under the earlier names of their resources too. Use this when no client can
@@ -26,31 +26,31 @@ pub(super) struct Arguments {
 }
 
 /// Reloads the configuration. The gate keeps the old one if it refuses the new one.
-pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
-    let order = json!({ "forget_old_names": arguments.forget_old_names });
+pub(super) fn run(arguments: &ReloadArgs) -> Result<(), CliError> {
+    let body = json!({ "forget_old_names": arguments.forget_old_names });
     let client = arguments.admin.client()?;
     let before = configuration(&client);
-    let reply = client.call("POST", "/api/v1/config/reload", Some(order), TIME_LIMIT)?;
-    if reply.status == 422 {
-        return Err(Failed::wrong(format!(
+    let response = client.call("POST", "/api/v1/config/reload", Some(body), TIME_LIMIT)?;
+    if response.status == 422 {
+        return Err(CliError::usage(format!(
             "the new configuration is refused, and the gate keeps the old one:\n{}",
-            reply.value["detail"].as_str().unwrap_or_default()
+            response.value["detail"].as_str().unwrap_or_default()
         )));
     }
     // A gate that still waits for old writes uses the new file, and says so within its error.
-    let in_use = reply.value.get("reloaded").cloned();
-    let (reloaded, outcome) = match (reply.error_for_status(), in_use) {
-        (Ok(reply), _) => (reply.value, Ok(())),
+    let in_use = response.value.get("reloaded").cloned();
+    let (reloaded, outcome) = match (response.error_for_status(), in_use) {
+        (Ok(response), _) => (response.value, Ok(())),
         (Err(unsettled), Some(reloaded)) => (reloaded, Err(unsettled)),
-        (Err(failed), None) => return Err(failed),
+        (Err(error), None) => return Err(error),
     };
     print(&report(&reloaded, &before, &configuration(&client)))?;
     if arguments.forget_old_names {
         print("requests are now fenced only under the present names of their resources")?;
     }
     if let Some(listener) = &arguments.forget_primary {
-        let order = json!({ "listener": listener });
-        client.post("/api/v1/upstreams/forget-primary", order, TIME_LIMIT)?;
+        let body = json!({ "listener": listener });
+        client.post("/api/v1/upstreams/forget-primary", body, TIME_LIMIT)?;
         print("the gates now choose the primary from the servers that answer")?;
     }
     outcome
@@ -63,23 +63,23 @@ const TIME_LIMIT: Duration = Duration::from_secs(60).saturating_add(OLD_WRITES_W
 const SUMMARY_TIME_LIMIT: Duration = Duration::from_secs(5);
 
 /// Null if the gate doesn't show it.
-fn configuration(client: &Client) -> Value {
-    let reply = client.call("GET", "/api/v1/config", None, SUMMARY_TIME_LIMIT);
-    let shown = reply.ok().filter(|reply| reply.status == 200);
-    shown.map(|reply| reply.value).unwrap_or_default()
+fn configuration(client: &AdminClient) -> Value {
+    let response = client.call("GET", "/api/v1/config", None, SUMMARY_TIME_LIMIT);
+    let shown = response.ok().filter(|response| response.status == 200);
+    shown.map(|response| response.value).unwrap_or_default()
 }
 
 fn report(reloaded: &Value, before: &Value, after: &Value) -> String {
     let texts = |key: &str| -> Vec<String> {
         let texts = reloaded[key].as_array().into_iter().flatten();
-        texts.filter_map(Value::as_str).map(plain).collect()
+        texts.filter_map(Value::as_str).map(escape_controls).collect()
     };
     let changed = texts("changed");
     let mut lines = vec![if changed.is_empty() {
-        let file = plain(reloaded["file"].as_str().unwrap_or("its configuration"));
+        let file = escape_controls(reloaded["file"].as_str().unwrap_or("its configuration"));
         format!("the gate has read {file} again; nothing has changed in it")
     } else {
-        let summary = plain(&summary(&changed, before, after));
+        let summary = escape_controls(&summary(&changed, before, after));
         format!("new requests use the new configuration; {summary}")
     }];
     if let Some(ended @ 1..) = reloaded["ended_sessions"].as_u64() {

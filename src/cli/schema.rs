@@ -1,19 +1,19 @@
 //! `fencegate schema`: prints the descriptions that are made from the keys of the configuration and of a job's file.
 
-use super::failed::{Failed, print};
+use super::error::{CliError, print};
 use crate::config;
 use crate::protocols::PROTOCOLS;
 
 /// The arguments of `fencegate schema`.
 #[derive(clap::Args)]
-pub(super) struct Arguments {
+pub(super) struct SchemaArgs {
     /// What is printed.
     #[arg(long = "as", value_enum, default_value = "json-schema")]
-    form: Form,
+    form: SchemaForm,
 }
 
 #[derive(clap::ValueEnum, Clone, Copy)]
-enum Form {
+enum SchemaForm {
     /// A JSON Schema, for editors.
     JsonSchema,
     /// Every key with its meaning and default, in Markdown.
@@ -25,11 +25,11 @@ enum Form {
 }
 
 /// Prints it.
-pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
+pub(super) fn run(arguments: &SchemaArgs) -> Result<(), CliError> {
     print(&match arguments.form {
-        Form::JsonSchema => config::json_schema(PROTOCOLS),
-        Form::Reference => config::reference(PROTOCOLS),
-        Form::Example => config::example(PROTOCOLS),
-        Form::JobReference => super::job::reference(),
+        SchemaForm::JsonSchema => config::json_schema(PROTOCOLS),
+        SchemaForm::Reference => config::reference(PROTOCOLS),
+        SchemaForm::Example => config::example(PROTOCOLS),
+        SchemaForm::JobReference => super::job::reference(),
     })
 }

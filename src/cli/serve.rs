@@ -1,6 +1,6 @@
 //! `fencegate serve`: runs the gate until it is told to stop.
 
-mod process_one;
+mod pid_one;
 
 use std::io::Write;
 use std::path::Path;
@@ -8,38 +8,38 @@ use std::process::ExitCode;
 
 use tracing::level_filters::LevelFilter;
 
-use super::failed::Failed;
-use crate::config::{LogFormat, Problem, Store};
-use crate::gate::Config;
-use crate::observe::log::{self, Options, Style};
+use super::error::CliError;
+use crate::config::{ConfigProblem, LedgerConfig, LogFormat};
+use crate::gate::GateConfig;
+use crate::observe::log::{self, LogOptions, LogStyle};
 use crate::observe::record;
 use crate::protocols;
 use crate::server::{self, OnPause, Source};
 
 /// Runs the gate that the configuration at `path` describes.
-pub(super) fn run(path: &Path) -> Result<ExitCode, Failed> {
+pub(super) fn run(path: &Path) -> Result<ExitCode, CliError> {
     let (config, warnings) = super::load(path)?;
     // `server::run` refuses this too, but it is a mistake in the configuration, and has that exit code.
     if let Some(why) = server::missed_marks(&config.store, path) {
-        return Err(Failed::wrong(why));
+        return Err(CliError::usage(why));
     }
     let on_pause = OnPause::of(&config);
     // Before the log starts its thread.
     if on_pause == OnPause::Die {
-        process_one::leave()
-            .map_err(|error| Failed::now(format!("the gate's process can't be started: {error}")))?;
+        pid_one::fork_if_pid_one()
+            .map_err(|error| CliError::runtime(format!("the gate's process can't be started: {error}")))?;
     }
     let file = config.log.file.clone();
-    let options = Options {
+    let options = LogOptions {
         style: match config.log.format {
-            LogFormat::Text => Style::Text,
-            LogFormat::Json => Style::Json,
+            LogFormat::Text => LogStyle::Text,
+            LogFormat::Json => LogStyle::Json,
         },
         level: config.log.level,
         file: file.clone(),
     };
     let log = log::start(options).map_err(|error| {
-        Failed::wrong(format!(
+        CliError::usage(format!(
             "{}: log.file: {} can't be opened: {error}; make its folder, or let fencegate write there",
             path.display(),
             file.clone().unwrap_or_default().display()
@@ -63,19 +63,19 @@ pub(super) fn run(path: &Path) -> Result<ExitCode, Failed> {
         }
     }
     log.finish();
-    Ok(ended.map_or(ExitCode::from(super::FAILED), |()| ExitCode::SUCCESS))
+    Ok(ended.map_or(ExitCode::from(super::EXIT_FAILURE), |()| ExitCode::SUCCESS))
 }
 
 /// A gate that starts with the wrong folder accepts old tokens. So the person who starts it hears of an empty
 /// store also if the log has no warnings, or goes to a file.
-fn warn_of_the_folder(config: &Config, warnings: &[Problem]) {
-    let Store::File { path } = &config.store else {
+fn warn_of_the_folder(config: &GateConfig, warnings: &[ConfigProblem]) {
+    let LedgerConfig::File { path } = &config.store else {
         return;
     };
     let of_folder = warnings
         .iter()
         .filter(|warning| super::is_about_the_folder(warning));
-    let mut lines: Vec<String> = of_folder.map(Problem::to_string).collect();
+    let mut lines: Vec<String> = of_folder.map(ConfigProblem::to_string).collect();
     if config.marks_id().is_none() && matches!(path.join("marks").try_exists(), Ok(false)) {
         let folder = std::path::absolute(path).unwrap_or_else(|_| path.clone());
         lines.push(format!("{}: {}", folder.display(), record::NEW_STORE));

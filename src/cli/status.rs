@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::failed::{Failed, print};
-use super::job::{Job, JobVerb};
-use super::text::plain;
+use super::error::{CliError, print};
+use super::job::{JobArgs, JobCommand};
+use super::text::escape_controls;
 use crate::base::time::rfc3339;
 use crate::config::some_duration;
-use crate::hold::{Report, holder_text, read_status};
-use crate::locks::{History, Holder, Run, RunsError, Start, Status};
+use crate::hold::{LockStatusReport, holder_text, read_status};
+use crate::locks::{HolderSince, JobRun, LockHolder, LockStatus, RunHistory, RunsError};
 
 #[derive(clap::Args)]
 #[command(
@@ -19,9 +19,9 @@ use crate::locks::{History, Holder, Run, RunsError, Start, Status};
     after_help = "Exit codes: 0 the lock was read, whether it is free or not; 1 it can't be read, or no run has succeeded \
     within --max-age; 2 wrong arguments."
 )]
-pub(super) struct Arguments {
+pub(super) struct StatusArgs {
     #[command(flatten)]
-    job: Job<Arguments>,
+    job: JobArgs<StatusArgs>,
     /// Exit with 1 if no run has succeeded within this time. The lock must be in PostgreSQL, MySQL or Redis.
     #[arg(long, value_name = "DURATION", value_parser = some_duration)]
     max_age: Option<Duration>,
@@ -30,7 +30,7 @@ pub(super) struct Arguments {
     json: bool,
 }
 
-impl JobVerb for Arguments {
+impl JobCommand for StatusArgs {
     const NAME: &str = "status";
 
     fn takes(key: &str) -> bool {
@@ -38,13 +38,13 @@ impl JobVerb for Arguments {
     }
 }
 
-pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failed> {
+pub(super) fn run(arguments: &StatusArgs) -> Result<ExitCode, CliError> {
     let options = arguments.job.options()?;
     let reports = super::runtime()?.block_on(read_status(&options));
-    let reports = reports.map_err(|stop| Failed::wrong(stop.to_string()))?;
-    let keeps_no_runs = |report: &Report| matches!(&report.status, Ok(status) if matches!(status.history, Err(RunsError::NotKept)));
+    let reports = reports.map_err(|stop| CliError::usage(stop.to_string()))?;
+    let keeps_no_runs = |report: &LockStatusReport| matches!(&report.status, Ok(status) if matches!(status.history, Err(RunsError::NotKept)));
     if arguments.max_age.is_some() && reports.iter().all(keeps_no_runs) {
-        return Err(Failed::wrong(format!(
+        return Err(CliError::usage(format!(
             "{}; leave --max-age out",
             RunsError::NotKept
         )));
@@ -62,28 +62,32 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failed> {
     }
     match problems.is_empty() {
         true => Ok(ExitCode::SUCCESS),
-        false => Err(Failed::now(problems.join("\n"))),
+        false => Err(CliError::runtime(problems.join("\n"))),
     }
 }
 
 /// Why the exit code is not 0.
-fn problem(report: &Report, max_age: Option<Duration>) -> Option<String> {
+fn problem(report: &LockStatusReport, max_age: Option<Duration>) -> Option<String> {
     let status = match &report.status {
         Ok(status) => status,
-        Err(stop) => return Some(plain(&stop.to_string())),
+        Err(stop) => return Some(escape_controls(&stop.to_string())),
     };
     let max_age = max_age?;
     let name = name_of(report);
     let history = match &status.history {
         Ok(history) => history,
         Err(RunsError::NotKept) => return None,
-        Err(error) => return Some(plain(&format!("the runs of {name} can't be read: {error}"))),
+        Err(error) => {
+            return Some(escape_controls(&format!(
+                "the runs of {name} can't be read: {error}"
+            )));
+        }
     };
     match history.success_age() {
         Some(age) if age <= max_age => None,
         Some(age) => Some(format!(
             "the last success of {name} was {} ago, which is more than --max-age",
-            span(age)
+            format_duration(age)
         )),
         None if history.last_run.is_some() => Some(format!("no success of {name} is recorded")),
         None => Some(format!(
@@ -93,12 +97,12 @@ fn problem(report: &Report, max_age: Option<Duration>) -> Option<String> {
     }
 }
 
-fn name_of(report: &Report) -> String {
-    plain(report.name.as_deref().unwrap_or("(hidden)"))
+fn name_of(report: &LockStatusReport) -> String {
+    escape_controls(report.name.as_deref().unwrap_or("(hidden)"))
 }
 
 /// The two largest units, as in `1d 2h`.
-fn span(time: Duration) -> String {
+fn format_duration(time: Duration) -> String {
     match time.as_secs() {
         seconds @ ..60 => format!("{seconds}s"),
         seconds @ ..3600 => format!("{}m {}s", seconds / 60, seconds % 60),
@@ -107,8 +111,8 @@ fn span(time: Duration) -> String {
     }
 }
 
-fn as_text(report: &Report) -> Option<String> {
-    let Status { holder, history } = report.status.as_ref().ok()?;
+fn as_text(report: &LockStatusReport) -> Option<String> {
+    let LockStatus { holder, history } = report.status.as_ref().ok()?;
     let mut rows = vec![
         ("lock", name_of(report)),
         (
@@ -128,12 +132,12 @@ fn as_text(report: &Report) -> Option<String> {
     }
     Some(
         rows.iter()
-            .map(|(title, text)| format!("{title:<14}{}\n", plain(text)))
+            .map(|(title, text)| format!("{title:<14}{}\n", escape_controls(text)))
             .collect(),
     )
 }
 
-fn holder_row(holder: &Holder, history: Option<&History>) -> String {
+fn holder_row(holder: &LockHolder, history: Option<&RunHistory>) -> String {
     let who = holder_text(holder).unwrap_or_else(|| "a process that has left no name".into());
     match holder.token {
         Some(token) if history.is_some_and(|history| history.has_ended(holder)) => {
@@ -144,7 +148,7 @@ fn holder_row(holder: &Holder, history: Option<&History>) -> String {
     }
 }
 
-fn run_row(run: Option<&Run>) -> String {
+fn run_row(run: Option<&JobRun>) -> String {
     let Some(run) = run else {
         return "none recorded".into();
     };
@@ -159,8 +163,8 @@ fn run_row(run: Option<&Run>) -> String {
     }
 }
 
-fn as_json(report: &Report) -> Value {
-    let Status { holder, history } = match &report.status {
+fn as_json(report: &LockStatusReport) -> Value {
+    let LockStatus { holder, history } = match &report.status {
         Ok(status) => status,
         Err(stop) => return json!({ "name": report.name, "error": stop.to_string() }),
     };
@@ -172,10 +176,10 @@ fn as_json(report: &Report) -> Value {
     json!({ "name": report.name, "holder": holder.as_ref().map(holder_as_json), "runs": runs })
 }
 
-fn holder_as_json(holder: &Holder) -> Value {
+fn holder_as_json(holder: &LockHolder) -> Value {
     let (since, asked_at) = match holder.start {
-        Some(Start::Took(ms)) => (Some(rfc3339(ms)), None),
-        Some(Start::Asked(ms)) => (None, Some(rfc3339(ms))),
+        Some(HolderSince::Acquired(ms)) => (Some(rfc3339(ms)), None),
+        Some(HolderSince::Enqueued(ms)) => (None, Some(rfc3339(ms))),
         None => (None, None),
     };
     json!({
@@ -189,7 +193,7 @@ fn holder_as_json(holder: &Holder) -> Value {
     })
 }
 
-fn history_as_json(history: &History) -> Value {
+fn history_as_json(history: &RunHistory) -> Value {
     json!({
         "last_run": history.last_run.as_ref().map(run_as_json),
         "last_success": history.last_success.as_ref().map(run_as_json),
@@ -197,7 +201,7 @@ fn history_as_json(history: &History) -> Value {
     })
 }
 
-fn run_as_json(run: &Run) -> Value {
+fn run_as_json(run: &JobRun) -> Value {
     json!({
         "host": run.process.host,
         "pid": run.process.pid,

@@ -13,38 +13,38 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use self::location::Location;
-use self::plan::Plan;
-use super::failed::{Failed, print};
-use super::text::{counted, plain};
+use self::location::LedgerLocation;
+use self::plan::ImportPlan;
+use super::error::{CliError, print};
+use super::text::{counted, escape_controls};
 use crate::base::clock::wall_ms;
-use crate::gate::Config;
-use crate::marks::ledger::{Found, MarksId, Memo, MemoEntries, Whole};
+use crate::gate::GateConfig;
+use crate::marks::ledger::{LedgerSnapshot, MarksId, MetadataEntries, MetadataList, RunMarker};
 use crate::server;
 
 /// The arguments of `fencegate store`.
 #[derive(clap::Args)]
-pub(super) struct Arguments {
+pub(super) struct StoreArgs {
     #[command(subcommand)]
-    verb: Verb,
+    verb: StoreCommand,
     /// Use the marks in this folder instead of the configured ones.
     #[arg(long, global = true, value_name = "FOLDER")]
     folder: Option<PathBuf>,
 }
 
 #[derive(clap::Args)]
-struct Configured {
+struct OptionalConfigArg {
     /// The configuration. It isn't needed with --folder.
     #[arg(short, long, value_name = "FILE")]
     config: Option<PathBuf>,
 }
 
 #[derive(clap::Subcommand)]
-enum Verb {
+enum StoreCommand {
     /// Show the marks, the floors and the latest resets.
     Inspect {
         #[command(flatten)]
-        configured: Configured,
+        configured: OptionalConfigArg,
         /// Only marks of resources whose names start with this.
         #[arg(long, default_value = "")]
         prefix: String,
@@ -58,7 +58,7 @@ enum Verb {
     /// Write all marks, floors, resets and memos to a file, as lines of JSON.
     Export {
         #[command(flatten)]
-        configured: Configured,
+        configured: OptionalConfigArg,
         /// A new file, or `-` for standard output.
         #[arg(value_name = "FILE", default_value = "-")]
         to: PathBuf,
@@ -69,7 +69,7 @@ enum Verb {
     /// Read an exported file. Marks only go up.
     Import {
         #[command(flatten)]
-        configured: Configured,
+        configured: OptionalConfigArg,
         /// The exported file, or `-` for standard input.
         #[arg(value_name = "FILE")]
         from: PathBuf,
@@ -80,19 +80,19 @@ enum Verb {
     /// Give existing marks the id of store.id, or else a new one. Gates may run meanwhile.
     Identify {
         #[command(flatten)]
-        configured: Configured,
+        configured: OptionalConfigArg,
     },
     /// Begin with empty marks that have an id, as after a loss. Stop all holders first. After the next start, new holders
     /// wait as after a crash.
     Create {
         #[command(flatten)]
-        configured: Configured,
+        configured: OptionalConfigArg,
     },
     /// Confirm that the marks in etcd are valid after it was restored or replaced. Gates that wait for
     /// this go on.
     Adopt {
         #[command(flatten)]
-        configured: Configured,
+        configured: OptionalConfigArg,
         /// The reason, for the audit trail.
         #[arg(long, value_parser = not_blank)]
         reason: String,
@@ -107,9 +107,9 @@ fn not_blank(text: &str) -> Result<String, &'static str> {
 }
 
 /// What a store holds.
-struct Snapshot {
-    whole: Whole,
-    memos: MemoEntries,
+struct LedgerDump {
+    snapshot: LedgerSnapshot,
+    metadata_lists: MetadataEntries,
     /// The version of the format that the store is written in.
     format: u32,
     /// The instance that owns the marks now, and can still change them.
@@ -119,56 +119,61 @@ struct Snapshot {
 }
 
 /// Runs the verb on the configured store.
-pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
-    let (Verb::Inspect { configured, .. }
-    | Verb::Export { configured, .. }
-    | Verb::Import { configured, .. }
-    | Verb::Identify { configured }
-    | Verb::Create { configured }
-    | Verb::Adopt { configured, .. }) = &arguments.verb;
+pub(super) fn run(arguments: &StoreArgs) -> Result<(), CliError> {
+    let (StoreCommand::Inspect { configured, .. }
+    | StoreCommand::Export { configured, .. }
+    | StoreCommand::Import { configured, .. }
+    | StoreCommand::Identify { configured }
+    | StoreCommand::Create { configured }
+    | StoreCommand::Adopt { configured, .. }) = &arguments.verb;
     let (location, config) = locate(configured.config.as_deref(), arguments.folder.as_deref())?;
-    let marks_id = config.as_ref().and_then(Config::marks_id).map(MarksId::new);
+    let marks_id = config.as_ref().and_then(GateConfig::marks_id).map(MarksId::new);
     match &arguments.verb {
-        Verb::Inspect {
+        StoreCommand::Inspect {
             prefix, limit, json, ..
         } => {
-            let snapshot = location.read_existing()?;
-            let shown = show::json(&location, &snapshot, prefix, *limit);
+            let dump = location.read_existing()?;
+            let shown = show::json(&location, &dump, prefix, *limit);
             print(&if *json {
                 shown.to_string()
             } else {
-                show::text(&location, &snapshot, &shown)
+                show::text(&location, &dump, &shown)
             })
         }
-        Verb::Export {
-            to, without_memos, ..
-        } => export(&location, to, *without_memos),
-        Verb::Import { from, dry_run, .. } => import(&location, marks_id.as_ref(), from, *dry_run),
-        Verb::Identify { .. } => print(&id::identify(&location, marks_id.as_ref())?),
-        Verb::Create { .. } => {
+        StoreCommand::Export {
+            to,
+            without_memos: without_metadata_lists,
+            ..
+        } => export(&location, to, *without_metadata_lists),
+        StoreCommand::Import { from, dry_run, .. } => import(&location, marks_id.as_ref(), from, *dry_run),
+        StoreCommand::Identify { .. } => print(&id::identify(&location, marks_id.as_ref())?),
+        StoreCommand::Create { .. } => {
             let Some((config, file)) = config.zip(configured.config.as_deref()) else {
-                return Err(Failed::wrong(
+                return Err(CliError::usage(
                     "name the configuration with --config FILE, because the wait depends on it",
                 ));
             };
             match server::missed_marks(&config.store, file) {
-                Some(why) => Err(Failed::wrong(why)),
+                Some(why) => Err(CliError::usage(why)),
                 None => print(&id::create(&location, &config)?),
             }
         }
-        Verb::Adopt { reason, .. } => print(&location.adopt(reason)?),
+        StoreCommand::Adopt { reason, .. } => print(&location.adopt(reason)?),
     }
 }
 
 /// The store in `folder`, or else the configured one, and the configuration.
-fn locate(config: Option<&Path>, folder: Option<&Path>) -> Result<(Location, Option<Config>), Failed> {
+fn locate(
+    config: Option<&Path>,
+    folder: Option<&Path>,
+) -> Result<(LedgerLocation, Option<GateConfig>), CliError> {
     if let Some(folder) = folder {
         let config = config.map(super::load_for_client).transpose()?;
-        return Ok((Location::File(folder.to_owned()), config));
+        return Ok((LedgerLocation::File(folder.to_owned()), config));
     }
     let config = config.ok_or_else(|| {
         let for_unit = super::loading::option_for_unit();
-        Failed::wrong(format!(
+        CliError::usage(format!(
             "name the marks with --config FILE or --folder FOLDER\n{for_unit}"
         ))
     })?;
@@ -177,33 +182,34 @@ fn locate(config: Option<&Path>, folder: Option<&Path>) -> Result<(Location, Opt
         warning.message.insert_str(0, "warning: ");
         eprintln!("{warning}");
     }
-    Ok((Location::of(&config)?, Some(config)))
+    Ok((LedgerLocation::of(&config)?, Some(config)))
 }
 
-fn export(location: &Location, to: &Path, without_memos: bool) -> Result<(), Failed> {
-    let snapshot = location.read_existing()?;
-    let mut memos = snapshot.memos;
+fn export(location: &LedgerLocation, to: &Path, without_metadata_lists: bool) -> Result<(), CliError> {
+    let dump = location.read_existing()?;
+    let mut metadata_lists = dump.metadata_lists;
     // Older versions can't read an export with memos, and the next start writes the others anew.
-    memos.retain(|memo, entries| {
-        !without_memos
+    metadata_lists.retain(|metadata_list, entries| {
+        !without_metadata_lists
             && entries
                 .iter()
-                .any(|entry| *memo == Memo::Id || entry["in_effect"] == true)
+                .any(|entry| *metadata_list == MetadataList::Id || entry["in_effect"] == true)
     });
-    let Whole { contents, floors } = &snapshot.whole;
-    let write = |out: &mut dyn Write| export::write(out, location.kind(), wall_ms(), &snapshot.whole, &memos);
+    let LedgerSnapshot { contents, floors } = &dump.snapshot;
+    let write =
+        |out: &mut dyn Write| export::write(out, location.kind(), wall_ms(), &dump.snapshot, &metadata_lists);
     if to == Path::new("-") {
         let mut out = BufWriter::new(io::stdout().lock());
         let written = write(&mut out).and_then(|()| out.flush());
-        written.map_err(|error| Failed::now(format!("standard output can't be written: {error}")))?;
+        written.map_err(|error| CliError::runtime(format!("standard output can't be written: {error}")))?;
     } else {
         let name = to.display();
         // Only a new file: an export that fails must not destroy an earlier one.
         let file = File::create_new(to)
-            .map_err(|error| Failed::now(format!("{name} can't be made: {error}; name a new file")))?;
+            .map_err(|error| CliError::runtime(format!("{name} can't be made: {error}; name a new file")))?;
         write_durably(file, to, write).map_err(|error| {
             let _incomplete = std::fs::remove_file(to);
-            Failed::now(format!("{name} can't be written: {error}"))
+            CliError::runtime(format!("{name} can't be written: {error}"))
         })?;
     }
     eprintln!(
@@ -216,10 +222,10 @@ fn export(location: &Location, to: &Path, without_memos: bool) -> Result<(), Fai
         counted(contents.resets.len(), "reset"),
         marker_text(contents.found),
     );
-    if let Some(owner) = snapshot.owner {
+    if let Some(owner) = dump.owner {
         eprintln!(
             "{} owns the marks and can still change them; don't move the marks with this export",
-            plain(&owner)
+            escape_controls(&owner)
         );
     }
     Ok(())
@@ -239,42 +245,54 @@ fn write_durably(
     File::open(path.parent().expect("a file is in a folder"))?.sync_all()
 }
 
-fn import(location: &Location, marks_id: Option<&MarksId>, from: &Path, dry_run: bool) -> Result<(), Failed> {
+fn import(
+    location: &LedgerLocation,
+    marks_id: Option<&MarksId>,
+    from: &Path,
+    dry_run: bool,
+) -> Result<(), CliError> {
     let name = from.display();
     let input: Box<dyn BufRead> = if from == Path::new("-") {
         Box::new(io::stdin().lock())
     } else {
-        let file = File::open(from).map_err(|error| Failed::now(format!("{name} can't be read: {error}")))?;
+        let file =
+            File::open(from).map_err(|error| CliError::runtime(format!("{name} can't be read: {error}")))?;
         Box::new(BufReader::new(file))
     };
     let export =
-        export::read(input).map_err(|(line, wrong)| Failed::now(format!("{name}:{line}: {wrong}")))?;
-    id::check_import(location, marks_id, &export.memos)?;
+        export::read(input).map_err(|(line, error)| CliError::runtime(format!("{name}:{line}: {error}")))?;
+    id::check_import(location, marks_id, &export.metadata_lists)?;
     let (plan, done) = if dry_run {
-        let snapshot = location.read()?;
-        if let Some(owner) = snapshot.as_ref().and_then(|snapshot| snapshot.owner.as_ref()) {
-            eprintln!("{} owns the marks; stop it before the import", plain(owner));
+        let dump = location.read()?;
+        if let Some(owner) = dump.as_ref().and_then(|dump| dump.owner.as_ref()) {
+            eprintln!(
+                "{} owns the marks; stop it before the import",
+                escape_controls(owner)
+            );
         }
-        let held = snapshot.map(|snapshot| snapshot.whole).unwrap_or_default();
-        (Plan::new(&held, &export.whole)?, "would be imported")
+        let existing = dump.map(|dump| dump.snapshot).unwrap_or_default();
+        (ImportPlan::new(&existing, &export.snapshot)?, "would be imported")
     } else {
-        (location.import(&export.whole, &export.memos)?, "imported")
+        (
+            location.import(&export.snapshot, &export.metadata_lists)?,
+            "imported",
+        )
     };
-    let memos = export
-        .memos
+    let metadata_lists = export
+        .metadata_lists
         .keys()
-        .flat_map(|memo| ["\nmemo     ", memo.as_str()]);
+        .flat_map(|metadata_list| ["\nmemo     ", metadata_list.as_str()]);
     print(&format!(
         "{done} into {location}, from an export of kind {}, written at {}:\n{}{}",
-        plain(&export.kind),
-        plain(&export.at),
+        escape_controls(&export.kind),
+        escape_controls(&export.at),
         plan.text(),
-        memos.collect::<String>()
+        metadata_lists.collect::<String>()
     ))
 }
 
 /// How the last run has ended, and what that means for the next start.
-fn marker_text(found: Found) -> String {
+fn marker_text(found: RunMarker) -> String {
     let settle_after = found.settle_after;
     if found.clean {
         format!("clean (settle_after {settle_after:?}): the next start doesn't wait")

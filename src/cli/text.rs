@@ -5,20 +5,20 @@ use serde_json::Value;
 /// A table of JSON objects. Each column shows the member that it is named after, and is as wide as its widest
 /// cell.
 pub(super) fn table(members: &[&str], objects: &[Value]) -> String {
-    Table::new(members).lines(objects)
+    TextTable::new(members).lines(objects)
 }
 
 /// A [`table`] that is printed in parts. It keeps only the widths of its columns, which grow when a later
 /// part has a wider cell.
-pub(super) struct Table<'m> {
+pub(super) struct TextTable<'m> {
     members: &'m [&'m str],
     widths: Vec<usize>,
     has_begun: bool,
 }
 
-impl<'m> Table<'m> {
-    pub(super) fn new(members: &'m [&'m str]) -> Table<'m> {
-        Table {
+impl<'m> TextTable<'m> {
+    pub(super) fn new(members: &'m [&'m str]) -> TextTable<'m> {
+        TextTable {
             members,
             widths: vec![0; members.len()],
             has_begun: false,
@@ -60,14 +60,14 @@ impl<'m> Table<'m> {
 /// One value of a JSON object; `-` if there is none.
 pub(super) fn cell(value: &Value) -> String {
     match value {
-        Value::String(text) => plain(text),
+        Value::String(text) => escape_controls(text),
         Value::Null => "-".into(),
         other => other.to_string(),
     }
 }
 
 /// Escapes control characters. Names come from requests: unescaped they could send commands to the terminal.
-pub(super) fn plain(text: &str) -> String {
+pub(super) fn escape_controls(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     for c in text.chars() {
         if c.is_control() || is_invisible(c) {
@@ -103,7 +103,7 @@ pub(super) fn counted(n: usize, noun: &str) -> String {
 mod tests {
     use serde_json::json;
 
-    use super::{plain, table};
+    use super::{escape_controls, table};
 
     #[test]
     fn columns_stand_under_their_headings() {
@@ -119,6 +119,6 @@ mod tests {
 
     #[test]
     fn control_characters_in_a_name_are_escaped() {
-        assert_eq!(plain("a\u{1b}[2Jb\nc"), "a\\u{1b}[2Jb\\u{a}c");
+        assert_eq!(escape_controls("a\u{1b}[2Jb\nc"), "a\\u{1b}[2Jb\\u{a}c");
     }
 }

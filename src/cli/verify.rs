@@ -5,14 +5,17 @@ use std::process::ExitCode;
 
 use serde_json::{Value, json};
 
-use super::failed::{Failed, print};
-use super::job::{Job, JobVerb};
-use super::text::{counted, plain};
-use crate::base::url::Parts;
-use crate::hold::{Trial, Wanted};
+use super::error::{CliError, print};
+use super::job::{JobArgs, JobCommand};
+use super::text::{counted, escape_controls};
+use crate::base::url::UrlParts;
+use crate::hold::{LockSpec, VerifyPlan};
 use crate::setup::guard::NamedGuard;
-use crate::setup::outcome::{Outcome, Severity};
-use crate::setup::verify::{Check, Conclusion, Findings, Risk, Search, Stopped, Verification, find};
+use crate::setup::outcome::{CheckOutcome, CheckSeverity};
+use crate::setup::verify::{
+    RaiseRisk, TargetFindings, TargetSearch, Verification, VerifyCheck, VerifyConclusion, VerifyError,
+    find_targets,
+};
 
 #[derive(clap::Args)]
 #[command(
@@ -22,9 +25,9 @@ use crate::setup::verify::{Check, Conclusion, Findings, Risk, Search, Stopped, V
     --store could not be checked; 2 wrong arguments, or no \
     confirmation; 75, 76 and 125 for the lock, as with hold."
 )]
-pub(super) struct Arguments {
+pub(super) struct VerifyArgs {
     #[command(flatten)]
-    job: Job<Arguments>,
+    job: JobArgs<VerifyArgs>,
     /// The store's own address, once for each store. Its path names the folder or the bucket, if the gate's URL doesn't.
     #[arg(long, value_name = "URL")]
     store: Vec<String>,
@@ -48,7 +51,7 @@ pub(super) struct Arguments {
     json: bool,
 }
 
-impl JobVerb for Arguments {
+impl JobCommand for VerifyArgs {
     const NAME: &str = "verify";
 
     /// With `if_busy: skip`, a busy lock would look like a success.
@@ -57,58 +60,58 @@ impl JobVerb for Arguments {
     }
 }
 
-pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failed> {
+pub(super) fn run(arguments: &VerifyArgs) -> Result<ExitCode, CliError> {
     let options = arguments.job.options()?;
-    let trial = Trial::new(&options).map_err(|stop| Failed::wrong(stop.to_string()))?;
+    let trial = VerifyPlan::new(&options).map_err(|stop| CliError::usage(stop.to_string()))?;
     let runtime = super::runtime()?;
-    let search = Search {
+    let search = TargetSearch {
         stores: &arguments.store,
         prefix: &arguments.prefix,
         guards: &arguments.guard,
         locks: &options.locks.iter().map(without_login).collect::<String>(),
         accepts_claims: arguments.accept_claims,
     };
-    let places = runtime.block_on(find(&trial, &search));
-    let places = places.map_err(|error| Failed::wrong(error.to_string()))?;
-    for store in places
+    let targets = runtime.block_on(find_targets(&trial, &search));
+    let targets = targets.map_err(|error| CliError::usage(error.to_string()))?;
+    for store in targets
         .iter()
-        .filter(|place| !place.is_exact())
-        .filter_map(|place| place.store.as_ref())
+        .filter(|target| !target.is_exact())
+        .filter_map(|target| target.store.as_ref())
     {
-        let address = plain(&store.first().address());
+        let address = escape_controls(&store.first().address());
         eprintln!("verify tries a harmless write directly at {address}, as `fencegate bypass` does.");
     }
-    let mut run = Verification::new(&trial, &places);
+    let mut run = Verification::new(&trial, &targets);
     let stopped = runtime.block_on(with_tokens(&mut run, arguments.yes)).err();
     if stopped.is_none() {
         runtime.block_on(run.without_token(options.strict, arguments.anonymous));
     }
-    let conclusion = Conclusion::of(&run.findings, stopped.is_some(), arguments.accept_claims);
+    let conclusion = VerifyConclusion::of(&run.findings, stopped.is_some(), arguments.accept_claims);
     let is_success = conclusion.is_success(options.strict);
-    let why = stopped.as_ref().map(Stopped::to_string);
+    let why = stopped.as_ref().map(VerifyError::to_string);
     warn(&run);
     if arguments.json {
-        let places: Vec<_> = run.findings.iter().map(as_json).collect();
-        print(&json!({ "ok": is_success, "places": places, "stopped": why }).to_string())?;
+        let targets: Vec<_> = run.findings.iter().map(as_json).collect();
+        print(&json!({ "ok": is_success, "places": targets, "stopped": why }).to_string())?;
     } else {
         print(&(run.findings.iter().map(as_text).collect::<String>() + &last_line(conclusion)))?;
     }
     if let Some(why) = why {
-        eprintln!("{}", plain(&why));
+        eprintln!("{}", escape_controls(&why));
     }
     Ok(ExitCode::from(match stopped {
-        Some(Stopped::Lock(stop)) => stop.exit_code,
-        Some(Stopped::Unconfirmed | Stopped::LargeStep { .. }) => super::WRONG,
+        Some(VerifyError::Lock(stop)) => stop.exit_code,
+        Some(VerifyError::Unconfirmed | VerifyError::LargeStep { .. }) => super::EXIT_USAGE,
         None => u8::from(!is_success),
     }))
 }
 
 /// A line that tells this lock from others. Of the URL's options, which can have passwords, only the lock's name counts.
-fn without_login(lock: &Wanted) -> String {
+fn without_login(lock: &LockSpec) -> String {
     let name = lock.name.as_deref().unwrap_or_default();
-    let Some(Parts {
+    let Some(UrlParts {
         scheme, hosts, rest, ..
-    }) = Parts::split(&lock.url)
+    }) = UrlParts::split(&lock.url)
     else {
         return format!("{name}\n");
     };
@@ -118,14 +121,14 @@ fn without_login(lock: &Wanted) -> String {
     format!("{scheme} {hosts} {} {name}\n", pieces.collect::<String>())
 }
 
-async fn with_tokens(run: &mut Verification<'_>, has_yes: bool) -> Result<(), Stopped> {
-    if run.places_to_write().is_empty() {
+async fn with_tokens(run: &mut Verification<'_>, has_yes: bool) -> Result<(), VerifyError> {
+    if run.targets_to_write().is_empty() {
         eprintln!("verify sends no token, and raises nothing.");
         return Ok(());
     }
     match announce(run) || has_yes || is_confirmed() {
         true => run.with_tokens(has_yes).await,
-        false => Err(Stopped::Unconfirmed),
+        false => Err(VerifyError::Unconfirmed),
     }
 }
 
@@ -135,26 +138,29 @@ fn announce(run: &Verification<'_>) -> bool {
     eprintln!(
         "verify takes the lock twice, and uses both tokens. Like each new holder, it waits for older writes."
     );
-    for place in run.places_to_write() {
-        let shown = plain(&place.shown());
-        match &place.object {
-            Some(object) => eprintln!("At {shown}, it writes and removes {}.", plain(object)),
-            None if place.is_exact() => eprintln!("At {shown}, it sends only claims, and writes nothing."),
+    for target in run.targets_to_write() {
+        let shown = escape_controls(&target.shown());
+        match &target.object {
+            Some(object) => eprintln!("At {shown}, it writes and removes {}.", escape_controls(object)),
+            None if target.is_exact() => eprintln!("At {shown}, it sends only claims, and writes nothing."),
             None => eprintln!("At {shown}, it sends no payload."),
         }
-        for resource in place.resources() {
+        for resource in target.resources() {
             let risk = run.risk(resource);
             is_harmless &= risk.is_none();
             let warning = match risk {
-                Some(Risk::WritesWithoutToken) => {
+                Some(RaiseRisk::WritesWithoutToken) => {
                     " Writes without a token pass there: a raise cuts them, and may shut them out for good."
                 }
-                Some(Risk::UnknownLock) => {
+                Some(RaiseRisk::UnknownLock) => {
                     " The gate doesn't know that this lock guards it: if another one does, its holders may be shut out for good."
                 }
                 None => "",
             };
-            eprintln!("  It raises the mark of {}.{warning}", plain(&resource.name));
+            eprintln!(
+                "  It raises the mark of {}.{warning}",
+                escape_controls(&resource.name)
+            );
         }
     }
     is_harmless
@@ -171,73 +177,77 @@ fn is_confirmed() -> bool {
 
 fn warn(run: &Verification<'_>) {
     let left = run.findings.iter().filter_map(|one| {
-        let object = one.left.as_ref()?;
+        let object = one.leftover.as_ref()?;
         Some(format!(
             "{object} may be left at {}; remove it by hand",
-            one.place.shown()
+            one.target.shown()
         ))
     });
     for warning in run.warnings.iter().cloned().chain(left) {
-        eprintln!("warning: {}", plain(&warning));
+        eprintln!("warning: {}", escape_controls(&warning));
     }
 }
 
 /// The name, the result and the detail of each check.
-fn rows<'f>(findings: &'f Findings<'_>) -> impl Iterator<Item = [&'f str; 3]> {
+fn rows<'f>(findings: &'f TargetFindings<'_>) -> impl Iterator<Item = [&'f str; 3]> {
     let checks = findings.checks().into_iter();
     checks.map(|check| match findings.outcomes.get(&check) {
-        Some(Outcome::Shown(seen)) => [check.name(), "ok", seen],
-        Some(Outcome::Refuted(Severity::Warning, cure)) => [check.name(), "warning", cure],
-        Some(Outcome::Refuted(Severity::Failure, cure)) => [check.name(), "fails", cure],
-        Some(Outcome::Unknown(why)) => [check.name(), "not checked", why],
+        Some(CheckOutcome::Shown(seen)) => [check.name(), "ok", seen],
+        Some(CheckOutcome::Refuted(CheckSeverity::Warning, hint)) => [check.name(), "warning", hint],
+        Some(CheckOutcome::Refuted(CheckSeverity::Failure, hint)) => [check.name(), "fails", hint],
+        Some(CheckOutcome::Unknown(why)) => [check.name(), "not checked", why],
         None => [check.name(), "not checked", "verify has stopped before"],
     })
 }
 
 /// It is empty if `verify` has stopped before it had anything to say about the place.
-fn as_text(findings: &Findings<'_>) -> String {
-    if findings.outcomes.len() == 1 && findings.is_shown(Check::Gate) {
+fn as_text(findings: &TargetFindings<'_>) -> String {
+    if findings.outcomes.len() == 1 && findings.is_shown(VerifyCheck::Gate) {
         return String::new();
     }
-    let lines =
-        rows(findings).map(|[name, result, detail]| format!("  {result:<13}{name:<14}{}\n", plain(detail)));
+    let lines = rows(findings)
+        .map(|[name, result, detail]| format!("  {result:<13}{name:<14}{}\n", escape_controls(detail)));
     format!(
         "{}\n{}",
-        plain(&findings.place.shown()),
+        escape_controls(&findings.target.shown()),
         lines.collect::<String>()
     )
 }
 
-fn as_json(findings: &Findings<'_>) -> Value {
-    let Findings { place, left, .. } = findings;
+fn as_json(findings: &TargetFindings<'_>) -> Value {
+    let TargetFindings {
+        target,
+        leftover: left,
+        ..
+    } = findings;
     let checks = rows(findings)
         .map(|[check, result, detail]| json!({ "check": check, "result": result, "detail": detail }));
-    let resources: Vec<_> = place.resources().iter().map(|resource| &resource.name).collect();
-    json!({ "place": place.shown(), "resources": resources, "checks": checks.collect::<Vec<_>>(), "left": left.as_slice(),
+    let resources: Vec<_> = target.resources().iter().map(|resource| &resource.name).collect();
+    json!({ "place": target.shown(), "resources": resources, "checks": checks.collect::<Vec<_>>(), "left": left.as_slice(),
         "by_claims": findings.is_by_claims })
 }
 
-fn last_line(conclusion: Conclusion) -> String {
+fn last_line(conclusion: VerifyConclusion) -> String {
     match conclusion {
-        Conclusion::Closed => {
+        VerifyConclusion::Closed => {
             "verified: a late write is refused, and so is a direct one with this login".into()
         }
-        Conclusion::Fenced => {
+        VerifyConclusion::Fenced => {
             "verified: the gate refuses a late write. To try a write past the gate, name each store with --store".into()
         }
-        Conclusion::Incomplete(check) => format!(
+        VerifyConclusion::Incomplete(check) => format!(
             "incomplete: the gate refuses a late write, but the check {} has shown nothing about its store",
             check.name()
         ),
-        Conclusion::ByClaims { is_accepted: true } => {
+        VerifyConclusion::ByClaims { is_accepted: true } => {
             "verified by claims: the gate refuses a late write. Nothing shows that the job may write, so run it once".into()
         }
-        Conclusion::ByClaims { is_accepted: false } => {
+        VerifyConclusion::ByClaims { is_accepted: false } => {
             "incomplete: the gate refuses a late write, but a store took no scratch file. Check the URL, and that the job may \
              write. If that store takes no files at all, add --accept-claims".into()
         }
-        Conclusion::Failed(count) => format!("not verified: {} failed", counted(count, "check")),
-        Conclusion::Stopped => "not verified: the checks have not ended".into(),
-        Conclusion::NoLateWrite => "not verified: no late write was seen to be refused".into(),
+        VerifyConclusion::Failed(count) => format!("not verified: {} failed", counted(count, "check")),
+        VerifyConclusion::Stopped => "not verified: the checks have not ended".into(),
+        VerifyConclusion::NoLateWrite => "not verified: no late write was seen to be refused".into(),
     }
 }

@@ -1,13 +1,13 @@
 //! Keys for S3, and our own requests' signatures. `job.rs` finds the job's keys where the AWS tools do. `role.rs` holds
 //! those of a gate. Both get the keys of a role from `source.rs`.
 
-mod answer;
 mod file;
 mod ini;
 mod job;
 mod process;
 mod profile;
 mod profile_error;
+mod response;
 mod role;
 mod source;
 mod web_identity;
@@ -24,65 +24,65 @@ use aws_sigv4::sign::v4::{SigningParams, calculate_signature, generate_signing_k
 use percent_encoding::percent_decode_str;
 use ring::digest::{SHA256, digest};
 
-use self::job::{Found, Job};
+use self::job::{FoundKeys, JobAwsEnvironment};
 pub(crate) use self::process::split_words;
-pub(crate) use self::role::{NoKeys, Role};
-pub(crate) use self::source::{KeysError, Source};
+pub(crate) use self::role::{AwsRole, NoKeysError};
+pub(crate) use self::source::{KeysError, RoleSource};
 pub(crate) use self::web_identity::{StsUrl, WebIdentity};
 use crate::base::percent::encoded;
 
-pub(crate) struct Keys {
+pub(crate) struct S3Keys {
     credentials: Credentials,
     pub region: String,
     /// `None` for keys from variables or files.
-    pub source: Option<Box<Source>>,
+    pub source: Option<Box<RoleSource>>,
 }
 
-impl Keys {
+impl S3Keys {
     /// The job's keys. `region` is the bucket's region, if the store has named it. An error means that the job
     /// may have keys, but they can't be read or fetched.
-    pub async fn find(region: Option<&str>) -> Result<Option<Keys>, KeysError> {
-        match Job::of_process().find()? {
-            Some(Found::Fixed(credentials)) => Ok(Some(Keys::new(credentials, region, None))),
-            Some(Found::Role(source)) => Keys::fetch(source, region).await.map(Some),
+    pub async fn find(region: Option<&str>) -> Result<Option<S3Keys>, KeysError> {
+        match JobAwsEnvironment::of_process().find()? {
+            Some(FoundKeys::Fixed(credentials)) => Ok(Some(S3Keys::new(credentials, region, None))),
+            Some(FoundKeys::Role(source)) => S3Keys::fetch(source, region).await.map(Some),
             None => Ok(None),
         }
     }
 
     /// The job's keys if they stand in a variable or a file. It asks no source. This is for a login at a gate, which refuses
     /// wrong keys. So it also takes files that botocore refuses: the job may use another SDK.
-    pub fn find_fixed(region: Option<&str>) -> Option<Keys> {
-        let job = Job::of_process();
+    pub fn find_fixed(region: Option<&str>) -> Option<S3Keys> {
+        let job = JobAwsEnvironment::of_process();
         let credentials = match job.find() {
-            Ok(Some(Found::Fixed(credentials))) => Some(credentials),
-            Ok(Some(Found::Role(_)) | None) => None,
+            Ok(Some(FoundKeys::Fixed(credentials))) => Some(credentials),
+            Ok(Some(FoundKeys::Role(_)) | None) => None,
             Err(_) => job.guess_fixed(),
         };
-        credentials.map(|credentials| Keys::new(credentials, region, None))
+        credentials.map(|credentials| S3Keys::new(credentials, region, None))
     }
 
     /// Whether the job has keys or a role. It asks no source.
     pub fn are_configured() -> bool {
-        !matches!(Job::of_process().find(), Ok(None))
+        !matches!(JobAwsEnvironment::of_process().find(), Ok(None))
     }
 
     /// The keys of this source. Without a `region`, they have that of the job.
-    pub async fn fetch(source: Source, region: Option<&str>) -> Result<Keys, KeysError> {
+    pub async fn fetch(source: RoleSource, region: Option<&str>) -> Result<S3Keys, KeysError> {
         let credentials = job::keys_of(source.clone()).await?;
-        Ok(Keys::new(credentials, region, Some(source)))
+        Ok(S3Keys::new(credentials, region, Some(source)))
     }
 
     /// Replaces the keys of a role if half of their life is over.
     pub async fn renew(&mut self) -> Result<(), KeysError> {
         if let Some(source) = &self.source {
-            self.credentials = job::keys_of(Source::clone(source)).await?;
+            self.credentials = job::keys_of(RoleSource::clone(source)).await?;
         }
         Ok(())
     }
 
-    fn new(credentials: Credentials, region: Option<&str>, source: Option<Source>) -> Keys {
-        let region = region.map_or_else(|| Job::of_process().region(), str::to_owned);
-        Keys {
+    fn new(credentials: Credentials, region: Option<&str>, source: Option<RoleSource>) -> S3Keys {
+        let region = region.map_or_else(|| JobAwsEnvironment::of_process().region(), str::to_owned);
+        S3Keys {
             credentials,
             region,
             source: source.map(Box::new),
@@ -101,9 +101,9 @@ impl Keys {
         self.credentials.session_token().is_some() || self.credentials.expiry().is_some()
     }
 
-    pub fn with_wrong_secret(&self) -> Keys {
+    pub fn with_wrong_secret(&self) -> S3Keys {
         let secret = format!("not-{}", self.secret_key());
-        Keys {
+        S3Keys {
             credentials: Credentials::new(self.access_key(), secret, None, None, "job"),
             region: self.region.clone(),
             source: None,
@@ -154,7 +154,7 @@ impl Keys {
     }
 
     /// The header fields that sign a request. Of its other `fields`, they cover those of S3.
-    pub fn fields(
+    pub fn signing_headers(
         &self,
         method: &str,
         host: &str,

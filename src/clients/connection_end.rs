@@ -15,7 +15,7 @@ impl ConnectionEnd {
         (ConnectionEnd(end), carrying)
     }
 
-    pub(crate) fn has_come(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.0.has_changed().is_err()
     }
 

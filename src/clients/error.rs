@@ -7,20 +7,20 @@ use tokio::time::timeout;
 
 use super::aws::KeysError;
 use super::postgres::text_of;
-use super::redis::NoReply;
+use super::redis::NoReplyError;
 use crate::base::Reason;
 use crate::endpoint::UrlError;
 use crate::net::TlsFailure;
-use crate::report::Refusal;
+use crate::report::GateRefusal;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ClientError {
     /// A gate has answered in the store's place.
     #[error("fencegate: {0}")]
-    Refused(Refusal),
+    Refused(GateRefusal),
     /// The store has answered with an error.
     #[error("{message}")]
-    Rejected { kind: Rejection, message: String },
+    Rejected { kind: StoreErrorKind, message: String },
     /// The store wants a password, and the job has none in these places, or a wrong one.
     #[error(
         "{store} refuses the login of {user}; put the job's user into the URL, and its password into {places}"
@@ -47,7 +47,7 @@ pub(crate) enum ClientError {
 
 /// What a store's error means.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Rejection {
+pub(crate) enum StoreErrorKind {
     /// The user lacks a right.
     Forbidden,
     NoDatabase,
@@ -74,7 +74,7 @@ impl ClientError {
         }
     }
 
-    pub(crate) fn rejection(&self) -> Option<Rejection> {
+    pub(crate) fn rejection(&self) -> Option<StoreErrorKind> {
         match self {
             ClientError::Rejected { kind, .. } => Some(*kind),
             _ => None,
@@ -90,7 +90,7 @@ impl ClientError {
                     None | Some(Reason::UpstreamFailed | Reason::UpstreamTimeout)
                 )
             }
-            ClientError::Rejected { kind, .. } => *kind == Rejection::Internal,
+            ClientError::Rejected { kind, .. } => *kind == StoreErrorKind::Internal,
             ClientError::InDoubt(_) => true,
             ClientError::Login { .. }
             | ClientError::Keys(_)
@@ -100,8 +100,8 @@ impl ClientError {
         }
     }
 
-    fn of_database(kind: Rejection, message: String) -> ClientError {
-        match Refusal::in_sql_error(&message) {
+    fn of_database(kind: StoreErrorKind, message: String) -> ClientError {
+        match GateRefusal::in_sql_error(&message) {
             Some(refusal) => ClientError::Refused(refusal),
             None => ClientError::Rejected { kind, message },
         }
@@ -116,11 +116,11 @@ impl From<io::Error> for ClientError {
     }
 }
 
-impl From<NoReply> for ClientError {
-    fn from(error: NoReply) -> ClientError {
+impl From<NoReplyError> for ClientError {
+    fn from(error: NoReplyError) -> ClientError {
         match error {
-            NoReply::Io(error) => error.into(),
-            NoReply::Closed => ClientError::InDoubt(ErrorKind::UnexpectedEof.into()),
+            NoReplyError::Io(error) => error.into(),
+            NoReplyError::Closed => ClientError::InDoubt(ErrorKind::UnexpectedEof.into()),
             other => ClientError::InDoubt(io::Error::other(other)),
         }
     }
@@ -131,9 +131,11 @@ impl From<tokio_postgres::Error> for ClientError {
         use tokio_postgres::error::SqlState;
         let kind = match error.code() {
             None => return ClientError::InDoubt(io::Error::other(text_of(&error))),
-            Some(&SqlState::INVALID_CATALOG_NAME) => Rejection::NoDatabase,
-            Some(&SqlState::INSUFFICIENT_PRIVILEGE | &SqlState::INVALID_SCHEMA_NAME) => Rejection::Forbidden,
-            Some(_) => Rejection::Other,
+            Some(&SqlState::INVALID_CATALOG_NAME) => StoreErrorKind::NoDatabase,
+            Some(&SqlState::INSUFFICIENT_PRIVILEGE | &SqlState::INVALID_SCHEMA_NAME) => {
+                StoreErrorKind::Forbidden
+            }
+            Some(_) => StoreErrorKind::Other,
         };
         ClientError::of_database(kind, text_of(&error))
     }
@@ -149,9 +151,9 @@ impl From<mysql_async::Error> for ClientError {
             other => return ClientError::InDoubt(io::Error::other(other)),
         };
         let kind = match error.code {
-            UNKNOWN_DATABASE => Rejection::NoDatabase,
-            COMMAND_DENIED => Rejection::Forbidden,
-            _ => Rejection::Other,
+            UNKNOWN_DATABASE => StoreErrorKind::NoDatabase,
+            COMMAND_DENIED => StoreErrorKind::Forbidden,
+            _ => StoreErrorKind::Other,
         };
         ClientError::of_database(kind, error.message)
     }
@@ -165,8 +167,10 @@ impl From<ClientError> for io::Error {
 }
 
 /// Limits the time of one step.
-pub(crate) async fn in_time<T, E: From<io::Error>>(step: impl Future<Output = Result<T, E>>) -> Result<T, E> {
-    within(PATIENCE, step).await
+pub(crate) async fn with_step_timeout<T, E: From<io::Error>>(
+    step: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
+    within(STEP_TIMEOUT, step).await
 }
 
 pub(crate) async fn within<T, E: From<io::Error>>(
@@ -177,4 +181,4 @@ pub(crate) async fn within<T, E: From<io::Error>>(
     timeout(limit, step).await.map_err(late)?
 }
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);

@@ -6,13 +6,13 @@ mod login;
 use etcd_client::Error;
 
 pub(crate) use self::channel::client;
-pub(crate) use self::login::{Credentials, Login};
+pub(crate) use self::login::{CredentialsProvider, EtcdLogin};
 use super::tls::ServiceTls;
-use crate::net::{ClientFiles, Like};
+use crate::net::{CertRules, ClientTlsFiles};
 
 /// `name` is what the members' certificates must be for, if that is not their host.
-pub(crate) fn tls(files: ClientFiles, name: Option<String>) -> ServiceTls {
-    let like = Like::Go;
+pub(crate) fn tls(files: ClientTlsFiles, name: Option<String>) -> ServiceTls {
+    let like = CertRules::Go;
     ServiceTls { files, like, name }
 }
 
@@ -38,12 +38,12 @@ pub(crate) fn code_of(status: &tonic::Status) -> i32 {
 
 /// Whether etcd has refused a request for want of a valid login.
 pub(crate) fn needs_login(error: &Error) -> bool {
-    matches!(error, Error::GRpcStatus(status) if is_login_over(code_of(status), status.message()))
+    matches!(error, Error::GRpcStatus(status) if is_login_expired(code_of(status), status.message()))
 }
 
 /// Whether a new login would help: the token has expired, or the users and roles were changed since it was
 /// issued, or the connection was made while etcd needed no login.
-pub(crate) fn is_login_over(code: i32, text: &str) -> bool {
+pub(crate) fn is_login_expired(code: i32, text: &str) -> bool {
     let says = |part: &str| text.contains(part);
     match code {
         UNAUTHENTICATED => true,
@@ -55,7 +55,7 @@ pub(crate) fn is_login_over(code: i32, text: &str) -> bool {
 }
 
 /// An error with its causes, because the outermost text is often only "transport error".
-pub(crate) fn chain(error: &dyn std::error::Error) -> String {
+pub(crate) fn error_chain(error: &dyn std::error::Error) -> String {
     with_causes(error.to_string(), error.source())
 }
 

@@ -14,12 +14,12 @@ pub(crate) mod warnings;
 mod xml;
 
 pub(crate) use self::connection_end::ConnectionEnd;
-pub(crate) use self::error::{ClientError, Rejection, in_time, within};
+pub(crate) use self::error::{ClientError, StoreErrorKind, with_step_timeout, within};
 use crate::endpoint::Endpoint;
 pub(crate) use crate::endpoint::variable;
-use crate::net::Stream;
+use crate::net::NetStream;
 
 /// A connection to the first host. That to a database begins without TLS.
-pub(crate) async fn connect(url: &Endpoint) -> Result<Stream, ClientError> {
-    url.places[0].connect().await.map_err(ClientError::at_connect)
+pub(crate) async fn connect(url: &Endpoint) -> Result<NetStream, ClientError> {
+    url.hosts[0].connect().await.map_err(ClientError::at_connect)
 }

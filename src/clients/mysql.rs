@@ -15,8 +15,8 @@ use tokio::net::{TcpStream, ToSocketAddrs, UnixStream};
 pub(crate) use self::relay::has_automatic_certificate;
 use super::ConnectionEnd;
 use crate::endpoint::Endpoint;
-use crate::endpoint::tls::Mode;
-use crate::net::{Stream, dial_with};
+use crate::endpoint::tls::DatabaseTlsMode;
+use crate::net::{NetStream, dial_with};
 
 /// The cause in an [`Error::Other`] if the server asks for a plugin that we don't have.
 #[derive(Debug, thiserror::Error)]
@@ -24,19 +24,19 @@ use crate::net::{Stream, dial_with};
     "the server asks for the plugin {0}, which fencegate lacks; use an account with caching_sha2_password, \
     mysql_native_password, ed25519 or a login by Unix socket. MySQL may also ask that if there is no such account"
 )]
-pub(crate) struct UnknownPlugin(pub String);
+pub(crate) struct UnknownPluginError(pub String);
 
 /// What happens if the options have TLS, and the server offers none.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum TlsNeed {
+pub(crate) enum TlsRequirement {
     Required,
     /// The login goes on without it. The server would count a connection that is given up as an error.
     Preferred,
 }
 
-impl UnknownPlugin {
-    fn named(name: &[u8]) -> UnknownPlugin {
-        UnknownPlugin(name[..name.len().min(64)].escape_ascii().to_string())
+impl UnknownPluginError {
+    fn named(name: &[u8]) -> UnknownPluginError {
+        UnknownPluginError(name[..name.len().min(64)].escape_ascii().to_string())
     }
 }
 
@@ -52,8 +52,8 @@ pub(crate) fn tls(ca: Option<PathBuf>, pair: Option<(PathBuf, PathBuf)>, name: O
 
 /// For a direct connection to the first host. It has TLS if the URL demands it, and then checks the certificate.
 pub(crate) fn options_for(url: &Endpoint) -> OptsBuilder {
-    let (host, port) = url.places[0].host_and_port();
-    let has_tls = url.places[0].tls_mode == Mode::Require;
+    let (host, port) = url.hosts[0].host_and_port();
+    let has_tls = url.hosts[0].tls_mode == DatabaseTlsMode::Require;
     let tls =
         tls(url.named_authority(), url.pair(), None).with_danger_skip_domain_validation(url.waives_name());
     OptsBuilder::default()
@@ -70,42 +70,42 @@ pub(crate) fn at_local_port(port: u16) -> OptsBuilder {
         .prefer_socket(false)
 }
 
-/// With `patience`, the addresses of a name are tried as in [`dial_with`]. Without it, one is tried after the other, also
+/// With `attempt_delay`, the addresses of a name are tried as in [`dial_with`]. Without it, one is tried after the other, also
 /// behind a silent one.
-pub(crate) async fn log_in(options: Opts, patience: Option<Duration>) -> Result<Conn, Error> {
-    let (connection, _end) = log_in_with(options, TlsNeed::Required, patience).await?;
+pub(crate) async fn log_in(options: Opts, attempt_delay: Option<Duration>) -> Result<Conn, Error> {
+    let (connection, _end) = log_in_with(options, TlsRequirement::Required, attempt_delay).await?;
     Ok(connection)
 }
 
 pub(crate) async fn log_in_with(
     options: Opts,
-    need: TlsNeed,
-    patience: Option<Duration>,
+    requirement: TlsRequirement,
+    attempt_delay: Option<Duration>,
 ) -> Result<(Conn, ConnectionEnd), Error> {
     if let Some(path) = options.socket() {
-        let server = Stream::unix(UnixStream::connect(path).await?);
-        return Box::pin(relay::log_in(server, &options, need)).await;
+        let server = NetStream::unix(UnixStream::connect(path).await?);
+        return Box::pin(relay::log_in(server, &options, requirement)).await;
     }
     let name = (
         options.ip_or_hostname().trim_matches(['[', ']']).to_owned(),
         options.tcp_port(),
     );
-    let Some(patience) = patience else {
-        return over_tcp(&options, need, name).await;
+    let Some(attempt_delay) = attempt_delay else {
+        return over_tcp(&options, requirement, name).await;
     };
     let options = &options;
     let attempt = |address: SocketAddr| async move {
-        match over_tcp(options, need, address).await {
+        match over_tcp(options, requirement, address).await {
             Err(error @ Error::Io(_)) if !is_of_tls(&error) => Err(error),
             answered => Ok(answered),
         }
     };
-    dial_with(name, patience, attempt).await?
+    dial_with(name, attempt_delay, attempt).await?
 }
 
 async fn over_tcp(
     options: &Opts,
-    need: TlsNeed,
+    requirement: TlsRequirement,
     address: impl ToSocketAddrs,
 ) -> Result<(Conn, ConnectionEnd), Error> {
     let socket = TcpStream::connect(address).await?;
@@ -113,7 +113,7 @@ async fn over_tcp(
     if let Some(time) = options.tcp_keepalive() {
         let _best_effort = SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(time));
     }
-    Box::pin(relay::log_in(Stream::tcp(socket), options, need)).await
+    Box::pin(relay::log_in(NetStream::tcp(socket), options, requirement)).await
 }
 
 pub(crate) fn is_of_tls(error: &Error) -> bool {

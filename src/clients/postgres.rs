@@ -19,14 +19,14 @@ use tokio_postgres::{CancelToken, Client, Config, Error};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::ConnectionEnd;
-use crate::base::Buf;
-use crate::endpoint::tls::{Mode, Tls};
-use crate::net::as_libpq::{self, Checked, UnfitOption};
-use crate::net::{ClientFiles, Duplex, Like, Session, Stream};
+use crate::base::ByteBuf;
+use crate::endpoint::tls::{DatabaseTls, DatabaseTlsMode};
+use crate::net::as_libpq::{self, TlsOptionError, VerifyLevel};
+use crate::net::{AsyncIoAdapter, CertRules, ClientTlsFiles, NetStream, TlsSession};
 use crate::wire::postgres::SSL_REQUEST;
 
 /// A session after its login. It ends when it is dropped.
-pub(crate) struct Connection {
+pub(crate) struct PostgresClientConnection {
     pub(crate) client: Client,
     /// The server's major version, or 0.
     pub(crate) version: u32,
@@ -37,7 +37,7 @@ pub(crate) struct Connection {
     task: AbortHandle,
 }
 
-impl Drop for Connection {
+impl Drop for PostgresClientConnection {
     fn drop(&mut self) {
         if !self.ends_gracefully {
             self.task.abort();
@@ -46,9 +46,9 @@ impl Drop for Connection {
 }
 
 /// Asks for TLS. `None` if the server answers with an error, as it does if it can't start a process.
-pub(crate) async fn offers_tls(stream: &mut Stream) -> io::Result<Option<bool>> {
+pub(crate) async fn offers_tls(stream: &mut NetStream) -> io::Result<Option<bool>> {
     stream.write_all(&SSL_REQUEST).await?;
-    Ok(match stream.fill(&mut Buf::default(), 1).await? {
+    Ok(match stream.fill(&mut ByteBuf::default(), 1).await? {
         b"S" => Some(true),
         b"N" => Some(false),
         _ => None,
@@ -56,46 +56,55 @@ pub(crate) async fn offers_tls(stream: &mut Stream) -> io::Result<Option<bool>> 
 }
 
 /// The handshake with the checks of libpq. `name` is what the certificate must have.
-pub(crate) async fn secure(stream: Stream, tls: &Tls, name: &str) -> io::Result<Stream> {
+pub(crate) async fn start_tls(stream: NetStream, tls: &DatabaseTls, name: &str) -> io::Result<NetStream> {
     let socket = stream.into_tcp().ok_or(ErrorKind::Unsupported)?;
     let name = match ServerName::try_from(name.to_owned()) {
         Ok(name) => name,
-        Err(_) if tls.mode < Mode::VerifyFull => socket.peer_addr()?.ip().into(),
+        Err(_) if tls.mode < DatabaseTlsMode::VerifyFull => socket.peer_addr()?.ip().into(),
         Err(error) => return Err(io::Error::new(ErrorKind::InvalidData, error)),
     };
     let config = tls_config(tls).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
     let connection = ClientConnection::new(config, name).map_err(io::Error::other)?;
-    Ok(Stream::tls(Session::open(socket, connection.into()).await?))
+    Ok(NetStream::tls(TlsSession::open(socket, connection.into()).await?))
 }
 
 /// Reads the files. A login does that each time, so that it gets renewed certificates.
-pub(crate) fn tls_config(tls: &Tls) -> Result<Arc<ClientConfig>, UnfitOption> {
+pub(crate) fn tls_config(tls: &DatabaseTls) -> Result<Arc<ClientConfig>, TlsOptionError> {
     let checked = match tls.mode {
-        Mode::VerifyFull => Checked::OriginAndName,
-        Mode::VerifyCa => Checked::Origin,
-        Mode::Disable | Mode::Allow | Mode::Prefer | Mode::Require => Checked::Nothing,
+        DatabaseTlsMode::VerifyFull => VerifyLevel::OriginAndName,
+        DatabaseTlsMode::VerifyCa => VerifyLevel::Origin,
+        DatabaseTlsMode::Disable
+        | DatabaseTlsMode::Allow
+        | DatabaseTlsMode::Prefer
+        | DatabaseTlsMode::Require => VerifyLevel::Nothing,
     };
-    let files = ClientFiles {
+    let files = ClientTlsFiles {
         ca: tls.authorities.clone(),
         pair: tls.pair.clone(),
         alpn: Some("postgresql"),
     };
-    as_libpq::config_of(&super::tls::read(&files, Like::Database), checked, files.alpn)
+    as_libpq::config_of(
+        &super::tls::read(&files, CertRules::Database),
+        checked,
+        files.alpn,
+    )
 }
 
 /// Logs in on a stream whose TLS has begun already, if it has any.
-pub(crate) async fn log_in(config: &Config, stream: Stream) -> Result<Connection, Error> {
+pub(crate) async fn log_in(config: &Config, stream: NetStream) -> Result<PostgresClientConnection, Error> {
     let mut config = config.clone();
     let has_tls = stream.secured().is_some();
     // So the library asks the server nothing about TLS, and takes the channel's binding from the stream.
     config.ssl_mode(SslMode::Require);
     config.ssl_negotiation(SslNegotiation::Direct);
-    let (client, connection) = config.connect_raw(Channel::new(stream), NoHandshake).await?;
+    let (client, connection) = config
+        .connect_raw(PostgresStream::new(stream), NoHandshake)
+        .await?;
     let version = connection.parameter("server_version").unwrap_or_default();
     let major = version.split(|sign: char| !sign.is_ascii_digit()).next();
     let version = major.and_then(|major| major.parse().ok()).unwrap_or_default();
     let (end, connection) = ConnectionEnd::of(connection);
-    Ok(Connection {
+    Ok(PostgresClientConnection {
         client,
         version,
         end,
@@ -105,9 +114,11 @@ pub(crate) async fn log_in(config: &Config, stream: Stream) -> Result<Connection
     })
 }
 
-/// Ends the statement of a [`Connection`], over another stream.
-pub(crate) async fn cancel(token: CancelToken, stream: Stream) -> Result<(), Error> {
-    token.cancel_query_raw(Channel::new(stream), NoHandshake).await
+/// Ends the statement of a [`PostgresClientConnection`], over another stream.
+pub(crate) async fn cancel(token: CancelToken, stream: NetStream) -> Result<(), Error> {
+    token
+        .cancel_query_raw(PostgresStream::new(stream), NoHandshake)
+        .await
 }
 
 /// The library's own text is short. The server's is in the error's source.
@@ -126,42 +137,42 @@ pub(crate) fn has_class(error: &Error, classes: &[&str]) -> bool {
 }
 
 /// A stream whose TLS has begun already, if it has any.
-struct Channel {
-    stream: Duplex,
+struct PostgresStream {
+    stream: AsyncIoAdapter,
     end_point: Option<Vec<u8>>,
 }
 
-/// Gives the library a [`Channel`] where it would begin TLS.
+/// Gives the library a [`PostgresStream`] where it would begin TLS.
 struct NoHandshake;
 
-impl Channel {
-    fn new(stream: Stream) -> Channel {
+impl PostgresStream {
+    fn new(stream: NetStream) -> PostgresStream {
         let own = stream.secured().and_then(|tls| tls.peer_certificates()?.first());
-        Channel {
+        PostgresStream {
             end_point: own.and_then(|own| end_point(own)),
-            stream: Duplex::new(stream, Buf::default()),
+            stream: AsyncIoAdapter::new(stream, ByteBuf::default()),
         }
     }
 }
 
-impl TlsConnect<Channel> for NoHandshake {
-    type Stream = Channel;
+impl TlsConnect<PostgresStream> for NoHandshake {
+    type Stream = PostgresStream;
     type Error = Infallible;
-    type Future = Ready<Result<Channel, Infallible>>;
+    type Future = Ready<Result<PostgresStream, Infallible>>;
 
-    fn connect(self, channel: Channel) -> Self::Future {
+    fn connect(self, channel: PostgresStream) -> Self::Future {
         ready(Ok(channel))
     }
 }
 
-impl TlsStream for Channel {
+impl TlsStream for PostgresStream {
     fn channel_binding(&self) -> ChannelBinding {
         let end_point = self.end_point.clone();
         end_point.map_or_else(ChannelBinding::none, ChannelBinding::tls_server_end_point)
     }
 }
 
-impl AsyncRead for Channel {
+impl AsyncRead for PostgresStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -171,7 +182,7 @@ impl AsyncRead for Channel {
     }
 }
 
-impl AsyncWrite for Channel {
+impl AsyncWrite for PostgresStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }

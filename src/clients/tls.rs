@@ -10,13 +10,15 @@ use std::path::PathBuf;
 use parking_lot::Mutex;
 
 use super::warnings::warn;
-use crate::net::{Check, Checked, ClientFiles, ClientTls, Contents, Like, Unfit};
+use crate::net::{
+    CertRules, CertVerifier, ClientTls, ClientTlsFiles, FileContents, TlsFileError, VerifyLevel,
+};
 
 /// TLS that checks the authority and the name of a server.
 #[derive(Clone, Debug)]
 pub(crate) struct ServiceTls {
-    pub(crate) files: ClientFiles,
-    pub(crate) like: Like,
+    pub(crate) files: ClientTlsFiles,
+    pub(crate) like: CertRules,
     /// What the server's certificate must be for. `None` leaves that to [`ClientTls::for_host`].
     pub(crate) name: Option<String>,
 }
@@ -26,32 +28,32 @@ static LAST_USABLE: Mutex<BTreeMap<Vec<PathBuf>, Vec<Vec<u8>>>> = Mutex::new(BTr
 
 impl ServiceTls {
     /// For one new connection.
-    pub(crate) fn load(&self) -> Result<ClientTls, Unfit> {
+    pub(crate) fn load(&self) -> Result<ClientTls, TlsFileError> {
         let contents = read(&self.files, self.like);
-        let check = Check::new(&contents, self.like, Checked::OriginAndName)?;
+        let check = CertVerifier::new(&contents, self.like, VerifyLevel::OriginAndName)?;
         let alpn = self.files.alpn.or(Some("http/1.1"));
         ClientTls::of_contents(contents, check, self.name.as_deref(), alpn)
     }
 }
 
 /// The contents for a new connection. They are unusable only if the files have never been usable.
-pub(crate) fn read(files: &ClientFiles, like: Like) -> Contents {
+pub(crate) fn read(files: &ClientTlsFiles, like: CertRules) -> FileContents {
     let all = files.read().0.into_iter();
     let (authority, pair) = all.partition(|(key, ..)| *key == "ca_file");
-    let parts = [pair, authority].map(|part| or_last_usable(Contents(part), like).0);
-    Contents(parts.into_iter().flatten().collect())
+    let parts = [pair, authority].map(|part| or_last_usable(FileContents(part), like).0);
+    FileContents(parts.into_iter().flatten().collect())
 }
 
-fn or_last_usable(mut contents: Contents, like: Like) -> Contents {
+fn or_last_usable(mut contents: FileContents, like: CertRules) -> FileContents {
     let paths = Vec::from_iter(contents.0.iter().map(|(_, path, _)| path.clone()));
-    let Err(unfit) = contents.check_for_client(like) else {
+    let Err(invalid) = contents.check_for_client(like) else {
         let bytes = contents.0.iter().flat_map(|(.., bytes)| bytes).cloned();
         LAST_USABLE.lock().insert(paths, bytes.collect());
         return contents;
     };
     let earlier = LAST_USABLE.lock().get(&paths).cloned();
     if let Some(earlier) = earlier {
-        warn_of_renewal(&unfit.for_options("the CA's file", &paths[0].display().to_string()));
+        warn_of_renewal(&invalid.for_options("the CA's file", &paths[0].display().to_string()));
         for ((.., bytes), earlier) in contents.0.iter_mut().zip(earlier) {
             *bytes = Ok(earlier);
         }

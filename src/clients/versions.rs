@@ -7,31 +7,31 @@ use std::fmt::Display;
 
 /// A product, with its oldest and its newest supported release series.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Product {
+struct ServerProduct {
     name: &'static str,
     oldest: &'static [u32],
     /// The newest that was tested. A newer server gets no warning.
     newest: &'static [u32],
 }
 
-const fn product(name: &'static str, oldest: &'static [u32], newest: &'static [u32]) -> Product {
-    Product { name, oldest, newest }
+const fn product(name: &'static str, oldest: &'static [u32], newest: &'static [u32]) -> ServerProduct {
+    ServerProduct { name, oldest, newest }
 }
 
-const REDIS: Product = product("Redis", &[6, 2], &[8, 8]);
-const VALKEY: Product = product("Valkey", &[7, 2], &[9, 1]);
-const POSTGRES: Product = product("PostgreSQL", &[14], &[18]);
-const MYSQL: Product = product("MySQL", &[8, 0], &[9, 6]);
-const MARIADB: Product = product("MariaDB", &[10, 5], &[11, 8]);
-const ETCD: Product = product("etcd", &[3, 4], &[3, 5]);
-const CONSUL: Product = product("Consul", &[1, 7], &[1, 8]);
-const ZOOKEEPER: Product = product("ZooKeeper", &[3, 6], &[3, 9]);
-const KUBERNETES: Product = product("Kubernetes", &[1, 24], &[1, 34]);
+const REDIS: ServerProduct = product("Redis", &[6, 2], &[8, 8]);
+const VALKEY: ServerProduct = product("Valkey", &[7, 2], &[9, 1]);
+const POSTGRES: ServerProduct = product("PostgreSQL", &[14], &[18]);
+const MYSQL: ServerProduct = product("MySQL", &[8, 0], &[9, 6]);
+const MARIADB: ServerProduct = product("MariaDB", &[10, 5], &[11, 8]);
+const ETCD: ServerProduct = product("etcd", &[3, 4], &[3, 5]);
+const CONSUL: ServerProduct = product("Consul", &[1, 7], &[1, 8]);
+const ZOOKEEPER: ServerProduct = product("ZooKeeper", &[3, 6], &[3, 9]);
+const KUBERNETES: ServerProduct = product("Kubernetes", &[1, 24], &[1, 34]);
 
 /// What a server says that it is.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ServerVersion {
-    product: Product,
+    product: ServerProduct,
     /// At least two. Only these get into a warning, and no other text of the server.
     numbers: Vec<u32>,
 }
@@ -43,7 +43,7 @@ impl ServerVersion {
 
     /// The warning for a server that [is too old](Self::is_too_old).
     pub(crate) fn warning(&self, address: impl Display) -> String {
-        let Product { name, oldest, newest } = self.product;
+        let ServerProduct { name, oldest, newest } = self.product;
         format!(
             "the server at {address} is {name} {}, and fencegate supports {name} {} to {}; upgrade the server",
             dotted(&self.numbers),
@@ -106,7 +106,7 @@ impl ServerVersion {
         Self::read(KUBERNETES, text.strip_prefix('v')?).filter(|version| version.numbers[0] > 0)
     }
 
-    fn read(product: Product, text: &str) -> Option<ServerVersion> {
+    fn read(product: ServerProduct, text: &str) -> Option<ServerVersion> {
         let parts = split_number(text).0.split('.');
         let numbers: Vec<u32> = parts.map(|part| part.parse().ok()).collect::<Option<_>>()?;
         (2..=4)
@@ -124,7 +124,7 @@ pub(crate) struct PostgresParameters {
 
 impl PostgresParameters {
     /// Notes the body of a ParameterStatus.
-    pub(crate) fn note(&mut self, body: &[u8]) {
+    pub(crate) fn record(&mut self, body: &[u8]) {
         let mut parts = body.split(|byte| *byte == 0);
         match (parts.next(), parts.next()) {
             (Some(b"server_version"), Some(value)) => {
@@ -166,7 +166,7 @@ mod tests {
     use super::*;
     use crate::clients::redis::replies::info_fields;
 
-    const ALL: [Product; 9] = [
+    const ALL: [ServerProduct; 9] = [
         REDIS, VALKEY, POSTGRES, MYSQL, MARIADB, ETCD, CONSUL, ZOOKEEPER, KUBERNETES,
     ];
 
@@ -189,7 +189,7 @@ mod tests {
     #[test]
     fn the_manual_has_the_same_ranges() {
         let manual = file("docs/guarantees.md");
-        for Product { name, oldest, newest } in ALL {
+        for ServerProduct { name, oldest, newest } in ALL {
             let row = format!("\n| {name} | {} | {} |", dotted(oldest), dotted(newest));
             assert!(manual.contains(&row), "docs/guarantees.md lacks {row}");
         }
@@ -198,7 +198,7 @@ mod tests {
     #[test]
     fn the_long_suite_runs_both_ends() {
         let suite = file(".ci/server-versions");
-        for Product { name, oldest, newest } in ALL {
+        for ServerProduct { name, oldest, newest } in ALL {
             // Neither Debian nor conda-forge has Valkey 7.2.
             let oldest = if name == VALKEY.name { &[8, 0] } else { oldest };
             for end in [oldest, newest] {
@@ -254,7 +254,7 @@ mod tests {
         let read = |text: &str| {
             let mut parameters = PostgresParameters::default();
             for body in format!("server_version={text}").split(',') {
-                parameters.note(body.replace('=', "\0").as_bytes());
+                parameters.record(body.replace('=', "\0").as_bytes());
             }
             parameters.version()
         };

@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::clients::versions::ServerVersion;
-use crate::net::Stream;
+use crate::net::NetStream;
 
 static SHOW: OnceLock<fn(&str)> = OnceLock::new();
 static SHOWN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
@@ -39,7 +39,7 @@ pub(crate) fn warn_if_old(version: Option<ServerVersion>, address: impl Display)
 }
 
 /// The same for the server at the other end of `stream`, because a store's URL can stand for several.
-pub(crate) fn warn_if_peer_is_old(version: Option<ServerVersion>, stream: &Stream) {
+pub(crate) fn warn_if_peer_is_old(version: Option<ServerVersion>, stream: &NetStream) {
     if version.as_ref().is_some_and(ServerVersion::is_too_old) {
         match stream.peer_address() {
             Some(address) => warn_if_old(version, address),
@@ -49,7 +49,7 @@ pub(crate) fn warn_if_peer_is_old(version: Option<ServerVersion>, stream: &Strea
 }
 
 /// For a server whose usual answers don't tell its version. Nothing waits for the question, and it is never repeated.
-pub(crate) fn ask_version_once<F>(address: &str, ask: impl FnOnce() -> F)
+pub(crate) fn check_version_once<F>(address: &str, query: impl FnOnce() -> F)
 where
     F: Future<Output = Option<ServerVersion>> + Send + 'static,
 {
@@ -59,10 +59,13 @@ where
         return;
     }
     asked.insert(address.to_owned());
-    let (asking, address) = (tokio::time::timeout(ASKING_MAX, ask()), address.to_owned());
+    let (asking, address) = (
+        tokio::time::timeout(VERSION_QUERY_TIMEOUT, query()),
+        address.to_owned(),
+    );
     tokio::spawn(async move { warn_if_old(asking.await.ok().flatten(), address) });
 }
 
-const ASKING_MAX: Duration = Duration::from_secs(10);
+const VERSION_QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The texts may come from a server, so their number needs a limit.
 const SHOWN_MAX: usize = 100;

@@ -4,26 +4,26 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::client::{Access, Client, LoginFiles};
-use super::key::Section;
+use super::client::{AllowedClient, ListenerAccess, LoginFiles};
+use super::key::ConfigSection;
 use super::kinds::{Choice, List, Optional};
 use super::proxy::ProxyKeys;
-use super::reader::{Map, Places, Reader};
+use super::reader::{ConfigReader, KeyMap, KeyPlaces};
 use super::rule::Network;
-use super::shape::Key;
+use super::shape::KeyDefinition;
 use super::trusted_proxies::TrustedProxies;
 use super::values::{File, Flag, Name, Text};
 use crate::base::lock_down::LockDown;
-use crate::decide::rules::Allow;
+use crate::decide::rules::ClientAllowlist;
 use crate::{section, words};
 
 words! {
     LockDown: "account" => LockDown::Account, "network" => LockDown::Network;
 }
 
-impl Access {
+impl ListenerAccess {
     /// The keys for a listener of this protocol.
-    pub(super) fn keys(protocol: &str) -> Vec<Key> {
+    pub(super) fn keys(protocol: &str) -> Vec<KeyDefinition> {
         match protocol {
             "http" => HttpAccessKeys::keys(),
             "redis" => RedisAccessKeys::keys(),
@@ -34,7 +34,7 @@ impl Access {
     }
 
     /// `None` means that a problem was reported.
-    pub(super) fn read(reader: &mut Reader, map: &Map<'_>) -> Option<Access> {
+    pub(super) fn read(reader: &mut ConfigReader, map: &KeyMap<'_>) -> Option<ListenerAccess> {
         let mut proxies = TrustedProxies::default();
         let (hosts, clients) = match reader.protocol() {
             "http" => {
@@ -43,7 +43,7 @@ impl Access {
                 (keys.hosts, keys.clients)
             }
             "redis" => RedisAccessKeys::read_keys(reader, map).map(|keys| (keys.hosts, keys.clients))?,
-            other if Access::keys(other).is_empty() => return Some(Access::default()),
+            other if ListenerAccess::keys(other).is_empty() => return Some(ListenerAccess::default()),
             _ => (HostKeys::read_keys(reader, map)?, None),
         };
         let clients = clients.unwrap_or_default();
@@ -52,8 +52,8 @@ impl Access {
             reader.problem_at_key(&hosts.places, "clients", &message);
         }
         let _only_for_the_command = hosts.lock_down;
-        Some(Access {
-            hosts: hosts.allow.map(|keys| Allow {
+        Some(ListenerAccess {
+            hosts: hosts.allow.map(|keys| ClientAllowlist {
                 cidr: keys.cidr.into(),
                 client_cert: None,
             }),
@@ -116,20 +116,20 @@ section! {
 
 section! {
     /// A client of HTTP.
-    struct HttpClientKeys = "a client" => Arc<Client> {
+    struct HttpClientKeys = "a client" => Arc<AllowedClient> {
         ..client: ClientKeys,
         /// The client uses HTTP Basic authentication.
         basic: Optional<PasswordKeys>,
         /// The client sends a bearer token.
         bearer: Optional<BearerKeys>,
         /// The client signs its requests or URLs for S3 (Signature Version 4).
-        s3: Optional<SignerKeys>,
+        s3: Optional<S3ClientKeys>,
     }
 }
 
 section! {
     /// A client of Redis.
-    struct RedisClientKeys = "a client" => Arc<Client> {
+    struct RedisClientKeys = "a client" => Arc<AllowedClient> {
         ..client: ClientKeys,
         /// The user's name. AUTH without a name means default.
         username: Text = "default",
@@ -158,7 +158,7 @@ section! {
 
 section! {
     /// A client's keys for S3.
-    struct SignerKeys = "s3" {
+    struct S3ClientKeys = "s3" {
         /// The file with the client's access key ID.
         access_key_file: File => "/run/secrets/job-access-key",
         /// The file with the client's secret access key.
@@ -167,7 +167,7 @@ section! {
 }
 
 impl HttpClientKeys {
-    fn check(self, reader: &mut Reader) -> Option<Arc<Client>> {
+    fn check(self, reader: &mut ConfigReader) -> Option<Arc<AllowedClient>> {
         let (places, files) = match (self.basic, self.bearer, self.s3) {
             (Some(keys), None, None) => {
                 if keys.username.contains(':') {
@@ -194,15 +194,25 @@ impl HttpClientKeys {
 }
 
 impl RedisClientKeys {
-    fn check(self, reader: &mut Reader) -> Option<Arc<Client>> {
+    fn check(self, reader: &mut ConfigReader) -> Option<Arc<AllowedClient>> {
         self.client
             .load(reader, &self.places, password(self.username, self.password_file))
     }
 }
 
 impl ClientKeys {
-    fn load(self, reader: &mut Reader, places: &Places, files: LoginFiles) -> Option<Arc<Client>> {
-        super::tls::report(reader, places, Client::load(self.name, self.read_only, files)).map(Arc::new)
+    fn load(
+        self,
+        reader: &mut ConfigReader,
+        places: &KeyPlaces,
+        files: LoginFiles,
+    ) -> Option<Arc<AllowedClient>> {
+        super::tls::report_file_error(
+            reader,
+            places,
+            AllowedClient::load(self.name, self.read_only, files),
+        )
+        .map(Arc::new)
     }
 }
 

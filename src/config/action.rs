@@ -1,36 +1,36 @@
 //! The key `action` of a rule for HTTP or Redis, which can also be `pass`.
 //!
-//! [`Action`] is released, and can't grow. So a rule that passes is one with [`Action::Fence`] and without a fence.
+//! [`RuleAction`] is released, and can't grow. So a rule that passes is one with [`RuleAction::Fence`] and without a fence.
 
-use super::key::Kind;
-use super::reader::{Item, Places, Reader};
-use super::rule::{ReadRule, refuse_keys_of_fences};
-use super::shape::Shape;
+use super::key::ValueKind;
+use super::reader::{ConfigItem, ConfigReader, KeyPlaces};
+use super::rule::{ParsedRule, refuse_keys_of_fences};
+use super::shape::ValueShape;
 use super::warnings::EARLIER_RULES_MAX;
-use crate::decide::rules::{Action, AnyRule, earlier_overlaps};
+use crate::decide::rules::{AnyRule, RuleAction, earlier_overlaps};
 
-/// Reads `fence`, `deny` or `pass`. [`Reader::passes`] tells the last one from the first.
+/// Reads `fence`, `deny` or `pass`. [`ConfigReader::passes`] tells the last one from the first.
 #[derive(Debug)]
 pub struct ActionOrPass;
 
-impl Kind for ActionOrPass {
-    type Value = Action;
+impl ValueKind for ActionOrPass {
+    type Value = RuleAction;
 
-    fn shape() -> Shape {
-        Shape::Words(WORDS.map(|(word, _)| word).into())
+    fn shape() -> ValueShape {
+        ValueShape::Words(WORDS.map(|(word, _)| word).into())
     }
 
-    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<Action> {
+    fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<RuleAction> {
         let action = reader.choose(item, &WORDS)?;
         reader.last_rule_passes = action.is_none();
-        Some(action.unwrap_or(Action::Fence))
+        Some(action.unwrap_or(RuleAction::Fence))
     }
 }
 
-impl Reader {
+impl ConfigReader {
     /// For the `check` of a rule with [`ActionOrPass`]: whether it has `action: pass`. Such a rule must have the key `list`
     /// in its `match`.
-    pub(crate) fn passes(&mut self, rule: &Places, matches: &Places, list: &str) -> bool {
+    pub(crate) fn passes(&mut self, rule: &KeyPlaces, matches: &KeyPlaces, list: &str) -> bool {
         if !(self.last_rule_passes && rule.has("action")) {
             return false;
         }
@@ -45,9 +45,9 @@ impl Reader {
 
 /// Warns of each rule that loses a method or a command to an earlier one with `action: pass`. `hidden` gets the earlier
 /// rule and the later one, and names that method or command.
-pub(crate) fn warn_of_hidden<K, F, R: AnyRule>(
-    reader: &mut Reader,
-    read: &[ReadRule<K, F>],
+pub(crate) fn warn_of_hidden_rules<K, F, R: AnyRule>(
+    reader: &mut ConfigReader,
+    read: &[ParsedRule<K, F>],
     rules: &[R],
     hidden: impl Fn(&R, &R) -> Option<String>,
 ) {
@@ -71,8 +71,8 @@ pub(crate) fn warn_of_hidden<K, F, R: AnyRule>(
     }
 }
 
-const WORDS: [(&str, Option<Action>); 3] = [
-    ("fence", Some(Action::Fence)),
-    ("deny", Some(Action::Deny)),
+const WORDS: [(&str, Option<RuleAction>); 3] = [
+    ("fence", Some(RuleAction::Fence)),
+    ("deny", Some(RuleAction::Deny)),
     ("pass", None),
 ];

@@ -10,22 +10,22 @@ use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
 use super::secret_text::{line_in, password_in};
 use super::trusted_proxies::TrustedProxies;
 use crate::base::Secret;
-use crate::decide::rules::Allow;
-use crate::net::{Contents, FromFiles, Refreshed, Unfit, Watched};
+use crate::decide::rules::ClientAllowlist;
+use crate::net::{FileContents, FromFiles, RefreshOutcome, TlsFileError, WatchedFiles};
 use crate::report::LoginKind;
-use crate::wire::login::{Login, Signature, SigningKey};
+use crate::wire::login::{HttpLogin, SigV4Key, SigV4Signature};
 
 /// Who may use a listener.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Access {
+pub(crate) struct ListenerAccess {
     /// `None` for all hosts.
-    pub(crate) hosts: Option<Allow>,
+    pub(crate) hosts: Option<ClientAllowlist>,
     /// Empty if the gate checks no login.
-    pub(crate) clients: Vec<Arc<Client>>,
+    pub(crate) clients: Vec<Arc<AllowedClient>>,
     pub(crate) proxies: TrustedProxies,
 }
 
-impl Access {
+impl ListenerAccess {
     /// Whether the listener's `allow` keeps some clients out. If it only has trusted proxies, each client of these gets in.
     pub(super) fn limits_clients(&self) -> bool {
         let is_proxy = |network| self.proxies.contains(network);
@@ -39,19 +39,19 @@ impl Access {
 }
 
 /// A client that may use a listener.
-pub(crate) struct Client {
+pub(crate) struct AllowedClient {
     pub(crate) name: String,
     pub(crate) is_read_only: bool,
     pub(crate) kind: LoginKind,
-    files: FromFiles<Account>,
+    files: FromFiles<ClientSecrets>,
     /// `None` while the files can't be used. The old secret must not stay, because an operator may remove a file
     /// to revoke it.
-    account: ArcSwapOption<Account>,
+    account: ArcSwapOption<ClientSecrets>,
 }
 
 // The public `Reader` has clients, and callers may rely on its marker traits. An account is replaced in one step, so a
 // panic leaves none half changed.
-impl std::panic::RefUnwindSafe for Client {}
+impl std::panic::RefUnwindSafe for AllowedClient {}
 
 /// Where a client's login is.
 pub(super) enum LoginFiles {
@@ -68,25 +68,29 @@ pub(super) enum LoginFiles {
 
 /// How a login compares with that of a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Comparison {
+pub(crate) enum LoginMatch {
     Same,
     /// Only the user or the access key is the client's.
     WrongSecret,
     Other,
 }
 
-struct Account {
+struct ClientSecrets {
     /// The user or the access key. A bearer token has none.
     id: String,
     secret: Secret,
-    /// Both, as [`Login::Basic`] has them.
+    /// Both, as [`HttpLogin::Basic`] has them.
     basic: Secret,
     /// That of the last right signature.
-    signing_key: ArcSwapOption<SigningKey>,
+    signing_key: ArcSwapOption<SigV4Key>,
 }
 
-impl Client {
-    pub(super) fn load(name: String, is_read_only: bool, files: LoginFiles) -> Result<Client, Unfit> {
+impl AllowedClient {
+    pub(super) fn load(
+        name: String,
+        is_read_only: bool,
+        files: LoginFiles,
+    ) -> Result<AllowedClient, TlsFileError> {
         let (kind, paths) = match &files {
             LoginFiles::Password { file, .. } => (LoginKind::Password, vec![("password_file", file)]),
             LoginFiles::Bearer(file) => (LoginKind::Bearer, vec![("token_file", file)]),
@@ -103,7 +107,7 @@ impl Client {
             .map(|(key, path)| (key, Some(path.clone())))
             .collect();
         let files = FromFiles::new(paths, move |contents| Ok((files.account(contents)?, None)))?;
-        Ok(Client {
+        Ok(AllowedClient {
             name,
             is_read_only,
             kind,
@@ -113,34 +117,36 @@ impl Client {
     }
 
     /// The time that this takes doesn't show how much of a secret is right.
-    pub(crate) fn compare(&self, login: &Login<'_>) -> Comparison {
+    pub(crate) fn compare(&self, login: &HttpLogin<'_>) -> LoginMatch {
         let Some(account) = &*self.account.load() else {
-            return Comparison::Other;
+            return LoginMatch::Other;
         };
         let is_right = match (self.kind, login) {
-            (LoginKind::Password, Login::Basic(pair)) if account.basic.is(pair) => true,
-            (LoginKind::Password, Login::Basic(pair)) if account.is_user_of(pair) => false,
-            (LoginKind::Password, Login::Password { user, password }) if *user == account.id.as_bytes() => {
+            (LoginKind::Password, HttpLogin::Basic(pair)) if account.basic.is(pair) => true,
+            (LoginKind::Password, HttpLogin::Basic(pair)) if account.is_user_of(pair) => false,
+            (LoginKind::Password, HttpLogin::Password { user, password })
+                if *user == account.id.as_bytes() =>
+            {
                 account.secret.is(password)
             }
-            (LoginKind::S3, Login::Signature(signature)) if signature.access_key() == account.id => {
-                account.has_made(signature)
+            (LoginKind::S3, HttpLogin::Signature(signature)) if signature.access_key() == account.id => {
+                account.verifies(signature)
             }
-            (LoginKind::S3, Login::UrlOfVersion2(url)) if url.access_key == account.id => {
+            (LoginKind::S3, HttpLogin::SigV2Url(url)) if url.access_key == account.id => {
                 url.is_made_with(account.secret.reveal())
             }
-            (LoginKind::Bearer, Login::Bearer(token)) if account.secret.is(token) => true,
-            _ => return Comparison::Other,
+            (LoginKind::Bearer, HttpLogin::Bearer(token)) if account.secret.is(token) => true,
+            _ => return LoginMatch::Other,
         };
         match is_right {
-            true => Comparison::Same,
-            false => Comparison::WrongSecret,
+            true => LoginMatch::Same,
+            false => LoginMatch::WrongSecret,
         }
     }
 }
 
 impl LoginFiles {
-    fn account(&self, contents: &Contents) -> Result<Account, Unfit> {
+    fn account(&self, contents: &FileContents) -> Result<ClientSecrets, TlsFileError> {
         let (id, secret) = match self {
             LoginFiles::Password { user, .. } => (user.clone(), password_in(contents, "password_file")?),
             LoginFiles::Bearer(_) => (String::new(), line_in(contents, "token_file")?),
@@ -150,7 +156,7 @@ impl LoginFiles {
             ),
         };
         let basic = BASE64_STANDARD_NO_PAD.encode(format!("{id}:{}", secret.reveal()));
-        Ok(Account {
+        Ok(ClientSecrets {
             basic: Secret::of_password(&basic).expect("it has at least the colon"),
             id,
             secret,
@@ -159,7 +165,7 @@ impl LoginFiles {
     }
 }
 
-impl Account {
+impl ClientSecrets {
     #[cold]
     fn is_user_of(&self, basic: &[u8]) -> bool {
         let pair = BASE64_STANDARD_NO_PAD.decode(basic).unwrap_or_default();
@@ -167,7 +173,7 @@ impl Account {
     }
 
     #[inline(never)]
-    fn has_made(&self, signature: &Signature<'_>) -> bool {
+    fn verifies(&self, signature: &SigV4Signature<'_>) -> bool {
         if self
             .signing_key
             .load()
@@ -185,13 +191,13 @@ impl Account {
     }
 }
 
-impl Watched for Client {
-    fn refresh(&self) -> Refreshed {
+impl WatchedFiles for AllowedClient {
+    fn refresh(&self) -> RefreshOutcome {
         let refreshed = self.files.refresh();
         match refreshed {
-            Refreshed::Same => {}
-            Refreshed::Taken => self.account.store(Some(self.files.get())),
-            Refreshed::Refused(_) => self.account.store(None),
+            RefreshOutcome::Same => {}
+            RefreshOutcome::Taken => self.account.store(Some(self.files.get())),
+            RefreshOutcome::Refused(_) => self.account.store(None),
         }
         refreshed
     }
@@ -202,7 +208,7 @@ impl Watched for Client {
 }
 
 /// Shows the paths, and never what is in the files.
-impl fmt::Debug for Client {
+impl fmt::Debug for AllowedClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Client")
             .field(&self.name)

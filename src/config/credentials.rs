@@ -6,36 +6,36 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::listener::ListenerKeys;
-use super::reader::{Places, Reader};
+use super::reader::{ConfigReader, KeyPlaces};
 use crate::base::Secret;
-use crate::decide::rules::{Allow, Sender};
-use crate::net::{Contents, FromFiles, Unfit, Watched};
+use crate::decide::rules::{ClientAllowlist, ClientIdentity};
+use crate::net::{FileContents, FromFiles, TlsFileError, WatchedFiles};
 
 /// The gate's credentials for one backend. `L` is what a protocol needs for a login.
 #[derive(Clone)]
-pub struct Credentials<L> {
+pub struct UpstreamCredentials<L> {
     files: Arc<FromFiles<L>>,
-    allow: Option<Allow>,
+    allow: Option<ClientAllowlist>,
 }
 
 /// What the files of the credentials held at one moment.
-pub struct SecretFiles<'a>(&'a Contents);
+pub struct SecretFiles<'a>(&'a FileContents);
 
-/// Why a client is refused that [`Credentials::allow`] doesn't accept.
+/// Why a client is refused that [`UpstreamCredentials::allow`] doesn't accept.
 pub const EXCLUDED_CLIENT: &str = "upstream.credentials.allow does not include this client";
 
-impl<L: Send + Sync + 'static> Credentials<L> {
+impl<L: Send + Sync + 'static> UpstreamCredentials<L> {
     /// Reads the files, whose keys stand in the map of `places`. `None` means that a problem was reported.
     pub fn load(
-        reader: &mut Reader,
-        places: &Places,
+        reader: &mut ConfigReader,
+        places: &KeyPlaces,
         files: impl IntoIterator<Item = (&'static str, Option<PathBuf>)>,
-        allow: Option<Allow>,
-        make: impl Fn(&SecretFiles<'_>) -> Result<L, Unfit> + Send + Sync + 'static,
+        allow: Option<ClientAllowlist>,
+        make: impl Fn(&SecretFiles<'_>) -> Result<L, TlsFileError> + Send + Sync + 'static,
     ) -> Option<Self> {
         let loaded = FromFiles::new(files, move |contents| Ok((make(&SecretFiles(contents))?, None)));
-        let files = Arc::new(super::tls::report(reader, places, loaded)?.only_when_steady());
-        Some(Credentials { files, allow })
+        let files = Arc::new(super::tls::report_file_error(reader, places, loaded)?.only_when_steady());
+        Some(UpstreamCredentials { files, allow })
     }
 
     /// The login that is in use now.
@@ -46,24 +46,24 @@ impl<L: Send + Sync + 'static> Credentials<L> {
 
     /// Whether this client may use the credentials.
     #[must_use]
-    pub fn allow(&self, client: &Sender<'_>) -> bool {
+    pub fn allow(&self, client: &ClientIdentity<'_>) -> bool {
         self.allow.as_ref().is_none_or(|allow| allow.fits(client))
     }
 
     /// The clients that may use the credentials; `None` for all.
     #[must_use]
-    pub fn clients(&self) -> Option<&Allow> {
+    pub fn clients(&self) -> Option<&ClientAllowlist> {
         self.allow.as_ref()
     }
 
     /// The files, for the task that reads them again.
     #[must_use]
-    pub fn watched(&self) -> Arc<dyn Watched> {
+    pub fn watched(&self) -> Arc<dyn WatchedFiles> {
         Arc::clone(&self.files) as _
     }
 
     /// Reports a listener that would lend the credentials to the whole network.
-    pub fn check_clients(&self, reader: &mut Reader, listener: &ListenerKeys, upstream: &Places) {
+    pub fn check_clients(&self, reader: &mut ConfigReader, listener: &ListenerKeys, upstream: &KeyPlaces) {
         let (at, path) = (upstream.key("credentials"), upstream.path("credentials"));
         let verifies = listener.tls.iter().any(|tls| tls.client_ca_file.is_some());
         let message = match &self.allow {
@@ -83,7 +83,7 @@ impl<L: Send + Sync + 'static> Credentials<L> {
 }
 
 /// Shows the paths, and never what is in the files.
-impl<L> fmt::Debug for Credentials<L> {
+impl<L> fmt::Debug for UpstreamCredentials<L> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Credentials")
             .field(&self.files)
@@ -97,12 +97,12 @@ impl SecretFiles<'_> {
     ///
     /// # Errors
     /// What is wrong with the file. It never shows the content.
-    pub fn secret(&self, key: &'static str) -> Result<Secret, Unfit> {
+    pub fn secret(&self, key: &'static str) -> Result<Secret, TlsFileError> {
         super::secret_text::line_in(self.0, key)
     }
 
     /// The same for a password, which may have spaces and accents.
-    pub(crate) fn password(&self, key: &'static str) -> Result<Secret, Unfit> {
+    pub(crate) fn password(&self, key: &'static str) -> Result<Secret, TlsFileError> {
         super::secret_text::password_in(self.0, key)
     }
 
@@ -110,7 +110,7 @@ impl SecretFiles<'_> {
     ///
     /// # Errors
     /// What is wrong with the file.
-    pub fn optional(&self, key: &'static str) -> Result<Option<Secret>, Unfit> {
+    pub fn optional(&self, key: &'static str) -> Result<Option<Secret>, TlsFileError> {
         self.0.get(key).map(|_| self.secret(key)).transpose()
     }
 }

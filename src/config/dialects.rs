@@ -1,6 +1,6 @@
 //! PostgreSQL and MySQL share their sections, but some keys in them are only for one of the two.
 
-use super::reader::{Places, Reader};
+use super::reader::{ConfigReader, KeyPlaces};
 
 /// Each such key, with the protocol that has it, and the one that lacks it.
 const KEYS: [(&str, &str, &str); 5] = [
@@ -23,9 +23,9 @@ fn owner_of(protocol: &str, key: &str) -> Option<&'static str> {
     found.map(|(_, owner, _)| owner)
 }
 
-impl Reader {
+impl ConfigReader {
     /// Reports the first of these keys that only the other database has.
-    pub(crate) fn check_dialect(&mut self, places: &Places, keys: &[&str]) {
+    pub(crate) fn check_dialect(&mut self, places: &KeyPlaces, keys: &[&str]) {
         let mut written = keys.iter().filter(|key| places.has(key));
         if let Some((key, owner)) = written.find_map(|key| Some((key, owner_of(self.protocol(), key)?))) {
             self.problem_at_key(places, key, &format!("is only for protocol: {owner}"));

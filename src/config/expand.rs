@@ -6,17 +6,17 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use super::findings::Errors;
-use super::tree::{Node, TEXT_MIB_MAX, Value};
+use super::diagnostics::ErrorDiagnostics;
+use super::tree::{TEXT_MIB_MAX, YamlNode, YamlValue};
 
 /// Looks a variable up.
-type Environment<'e> = &'e dyn Fn(&str) -> Option<String>;
+type EnvLookupFn<'e> = &'e dyn Fn(&str) -> Option<String>;
 
 /// Replaces variables everywhere but below keys at the top that begin with `x-`. Such keys only hold anchors.
-/// A value with a wrong variable becomes [`Value::Bad`].
-pub(super) fn expand(root: &mut Node, environment: Environment<'_>, found: &mut Errors) {
-    let mut expansion = Expansion::new(environment, found);
-    let Value::Map(entries) = &mut root.value else {
+/// A value with a wrong variable becomes [`YamlValue::Bad`].
+pub(super) fn expand(root: &mut YamlNode, environment: EnvLookupFn<'_>, found: &mut ErrorDiagnostics) {
+    let mut expansion = VariableExpander::new(environment, found);
+    let YamlValue::Map(entries) = &mut root.value else {
         return expansion.node(root);
     };
     for entry in Arc::make_mut(entries)
@@ -28,18 +28,18 @@ pub(super) fn expand(root: &mut Node, environment: Environment<'_>, found: &mut 
 }
 
 /// The same for what stands behind one key.
-pub(super) fn expand_value(node: &mut Node, environment: Environment<'_>, found: &mut Errors) {
-    Expansion::new(environment, found).node(node);
+pub(super) fn expand_value(node: &mut YamlNode, environment: EnvLookupFn<'_>, found: &mut ErrorDiagnostics) {
+    VariableExpander::new(environment, found).node(node);
 }
 
 /// The names of the variables in the value that these keys lead to.
-pub(super) fn variables_at(node: &Node, keys: &[&str]) -> Vec<String> {
+pub(super) fn variables_at(node: &YamlNode, keys: &[&str]) -> Vec<String> {
     match (&node.value, keys) {
-        (Value::Map(entries), [key, rest @ ..]) => {
+        (YamlValue::Map(entries), [key, rest @ ..]) => {
             let entry = entries.iter().find(|entry| *entry.key == **key);
             entry.map_or_else(Vec::new, |entry| variables_at(&entry.node, rest))
         }
-        (Value::Text(text), []) => {
+        (YamlValue::Text(text), []) => {
             let names = RefCell::new(Vec::new());
             let collect = |name: &str| {
                 names.borrow_mut().push(name.to_owned());
@@ -52,39 +52,39 @@ pub(super) fn variables_at(node: &Node, keys: &[&str]) -> Vec<String> {
     }
 }
 
-struct Expansion<'e> {
-    environment: Environment<'e>,
-    found: &'e mut Errors,
+struct VariableExpander<'e> {
+    environment: EnvLookupFn<'e>,
+    found: &'e mut ErrorDiagnostics,
     /// How much text the values may still have.
     bytes_left: usize,
 }
 
-impl<'e> Expansion<'e> {
-    fn new(environment: Environment<'e>, found: &'e mut Errors) -> Expansion<'e> {
-        Expansion {
+impl<'e> VariableExpander<'e> {
+    fn new(environment: EnvLookupFn<'e>, found: &'e mut ErrorDiagnostics) -> VariableExpander<'e> {
+        VariableExpander {
             environment,
             found,
             bytes_left: TEXT_MIB_MAX << 20,
         }
     }
 
-    fn node(&mut self, node: &mut Node) {
-        if self.found.is_cut() {
-            node.value = Value::Bad;
+    fn node(&mut self, node: &mut YamlNode) {
+        if self.found.is_truncated() {
+            node.value = YamlValue::Bad;
         }
         match &mut node.value {
-            Value::Text(text) => match self.text(text) {
+            YamlValue::Text(text) => match self.text(text) {
                 Ok(expanded) => *text = expanded,
                 Err(message) => {
                     self.found.add(node.at, message);
-                    node.value = Value::Bad;
+                    node.value = YamlValue::Bad;
                 }
             },
-            Value::List(items) => Arc::make_mut(items).iter_mut().for_each(|item| self.node(item)),
-            Value::Map(entries) => Arc::make_mut(entries)
+            YamlValue::List(items) => Arc::make_mut(items).iter_mut().for_each(|item| self.node(item)),
+            YamlValue::Map(entries) => Arc::make_mut(entries)
                 .iter_mut()
                 .for_each(|entry| self.node(&mut entry.node)),
-            Value::Nothing | Value::Bad => {}
+            YamlValue::Nothing | YamlValue::Bad => {}
         }
     }
 
@@ -94,7 +94,7 @@ impl<'e> Expansion<'e> {
             false => Arc::clone(text),
         };
         let Some(bytes_left) = self.bytes_left.checked_sub(text.len()) else {
-            self.found.give_up();
+            self.found.truncate();
             return Err(format!(
                 "with its variables, the configuration has more than {TEXT_MIB_MAX} MiB of text; use long variables less often"
             ));
@@ -105,7 +105,7 @@ impl<'e> Expansion<'e> {
 }
 
 /// The text with its variables replaced. It stops early if the result gets longer than `bytes_max`.
-fn expanded(text: &str, environment: Environment<'_>, bytes_max: usize) -> Result<String, String> {
+fn expanded(text: &str, environment: EnvLookupFn<'_>, bytes_max: usize) -> Result<String, String> {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     let mut has_pairs = true;
@@ -141,14 +141,14 @@ fn closing_brace(inside: &str) -> Option<usize> {
     })
 }
 
-fn variable(inside: &str, is_in_url: bool, environment: Environment<'_>) -> Result<String, String> {
+fn variable(inside: &str, is_in_url: bool, environment: EnvLookupFn<'_>) -> Result<String, String> {
     let (name, default) = match inside.split_once(":-") {
         Some((name, default)) => (name, Some(default)),
         None => (inside, None),
     };
-    let sound = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
+    let is_valid = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-    if !sound {
+    if !is_valid {
         // It may be a piece of a password.
         let inside = if is_in_url { "…" } else { inside };
         return Err(format!(

@@ -2,34 +2,34 @@
 
 use serde_json::Value as Json;
 
-use super::listener::{Configured, Listener};
-use super::reader::{Reader, assemble, entries};
-use super::split_paths::SplitPaths;
+use super::listener::{CheckedListener, ListenerConfig};
+use super::reader::{ConfigReader, assemble, entries};
+use super::split_paths::SplitPathCheck;
 
 /// A listener with the values of its keys.
-struct Examined<'c> {
-    listener: &'c Listener,
+struct ExaminedListener<'c> {
+    listener: &'c ListenerConfig,
     keys: &'c Json,
 }
 
-pub(super) fn check<S>(reader: &mut Reader, listeners: &[Configured<S>]) {
+pub(super) fn check<S>(reader: &mut ConfigReader, listeners: &[CheckedListener<S>]) {
     let shown = assemble(&reader.shown);
     let all = listeners.iter().zip(entries(&shown["listeners"]));
     let all: Vec<_> = all
-        .map(|(one, keys)| Examined {
+        .map(|(one, keys)| ExaminedListener {
             listener: &one.listener,
             keys,
         })
         .collect();
-    let mut paths = SplitPaths::new(&shown["locks"]);
+    let mut paths = SplitPathCheck::new(&shown["locks"]);
     for (at, one) in all.iter().enumerate() {
         let warnings = [
-            one.lent_login(),
-            one.lent_certificate(),
-            one.unchecked_tokens(),
-            one.lent_address(),
-            one.any_account(),
-            one.split_server(&all[..=at]),
+            one.warning_about_lent_login(),
+            one.warning_about_lent_certificate(),
+            one.warning_about_unchecked_tokens(),
+            one.warning_about_lent_address(),
+            one.warning_about_any_account(),
+            one.warning_about_split_server(&all[..=at]),
             paths.warning(one.keys),
         ];
         for warning in warnings.into_iter().flatten() {
@@ -39,8 +39,8 @@ pub(super) fn check<S>(reader: &mut Reader, listeners: &[Configured<S>]) {
     }
 }
 
-impl Examined<'_> {
-    fn lent_login(&self) -> Option<String> {
+impl ExaminedListener<'_> {
+    fn warning_about_lent_login(&self) -> Option<String> {
         let credentials = self.keys["upstream"].get("credentials")?;
         let policy = match credentials.get("s3") {
             Some(_) => ", and give the gate's user no right that the job lacks",
@@ -54,7 +54,7 @@ impl Examined<'_> {
         })
     }
 
-    fn lent_certificate(&self) -> Option<String> {
+    fn warning_about_lent_certificate(&self) -> Option<String> {
         self.keys["upstream"]["tls"].get("cert_file")?;
         (!self.identifies_clients()).then(|| {
             "the gate shows its certificate for clients that have none; add `tls: { cert_file: FILE, key_file: FILE, \
@@ -63,11 +63,11 @@ impl Examined<'_> {
         })
     }
 
-    fn unchecked_tokens(&self) -> Option<String> {
+    fn warning_about_unchecked_tokens(&self) -> Option<String> {
         let is_open = matches!(self.listener.protocol, "http" | "redis")
             && self.keys["upstream"].get("credentials").is_none()
             && self.is_in_service()
-            && self.takes_any_host();
+            && self.accepts_any_host();
         is_open.then(|| {
             format!(
                 "a client that may not write to the store can still send a high token, and shut out the holder; add {}, or if \
@@ -77,8 +77,8 @@ impl Examined<'_> {
         })
     }
 
-    fn lent_address(&self) -> Option<String> {
-        (self.is_database() && self.is_on_a_network() && self.takes_any_host()).then(|| {
+    fn warning_about_lent_address(&self) -> Option<String> {
+        (self.is_database() && self.is_on_a_network() && self.accepts_any_host()).then(|| {
             format!(
                 "each host can connect, and the server takes it for the gate's host; add {ALLOW}, and let the server ask that \
                  host for passwords{}", if self.listener.protocol == "postgres" { ", which `require_password: true` under upstream checks" } else { "" }
@@ -86,7 +86,7 @@ impl Examined<'_> {
         })
     }
 
-    fn any_account(&self) -> Option<String> {
+    fn warning_about_any_account(&self) -> Option<String> {
         let rule = self
             .fencing_rules()
             .find(|rule| user(rule).is_none() && rule.get("allow").is_none())?;
@@ -100,15 +100,16 @@ impl Examined<'_> {
     }
 
     /// A session of MySQL can write to each database of its account. `so_far` are the listeners up to this one.
-    fn split_server(&self, so_far: &[Examined<'_>]) -> Option<String> {
-        let is_beside = |other: &&Examined<'_>| other.listener.upstream.url == self.listener.upstream.url;
+    fn warning_about_split_server(&self, so_far: &[ExaminedListener<'_>]) -> Option<String> {
+        let is_beside =
+            |other: &&ExaminedListener<'_>| other.listener.upstream.url == self.listener.upstream.url;
         let is_in_service = self.is_in_service();
         let mut own = self.rules_by_database().take_while(|_| is_in_service);
         let (rule, other) = own.find_map(|rule| {
             let mut others = so_far
                 .iter()
                 .filter(is_beside)
-                .flat_map(Examined::rules_by_database);
+                .flat_map(ExaminedListener::rules_by_database);
             let shares_account =
                 |other: &Json| user(rule).zip(user(other)).is_none_or(|(one, two)| one == two);
             let other =
@@ -141,7 +142,7 @@ impl Examined<'_> {
         self.listener.access.checks_logins() || self.keys["tls"].get("client_ca_file").is_some()
     }
 
-    fn takes_any_host(&self) -> bool {
+    fn accepts_any_host(&self) -> bool {
         !self.identifies_clients()
             && self.listener.access.hosts.is_none()
             && self.fencing_rules().any(|rule| rule.get("allow").is_none())

@@ -5,16 +5,16 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use super::reader::Reader;
-use super::unasked::enforced;
+use super::missing_proof::enforced;
+use super::reader::ConfigReader;
 use super::values::show_duration;
-use super::{Configured, Store, settle_after_max};
-use crate::decide::owner::{ALIVE_TTL_MAX, GRACE};
-use crate::decide::rules::{FenceIndex, Fenced, Mode};
+use super::{CheckedListener, LedgerConfig, settle_after_max};
+use crate::decide::owner::{ALIVE_TTL_MAX, KILL_GRACE};
+use crate::decide::rules::{FenceIndex, FenceSummary, RuleMode};
 
-pub(super) fn check<S>(reader: &mut Reader, store: &Store, listeners: &[Configured<S>]) {
-    let Store::Etcd(etcd) = store else { return };
-    let waits = Waits::new(reader, etcd.owner_ttl, settle_after_max(listeners));
+pub(super) fn check<S>(reader: &mut ConfigReader, store: &LedgerConfig, listeners: &[CheckedListener<S>]) {
+    let LedgerConfig::Etcd(etcd) = store else { return };
+    let waits = FailoverWaits::new(reader, etcd.owner_ttl, settle_after_max(listeners));
     let proving = have_proof(reader, listeners.len());
     let others = listeners
         .iter()
@@ -22,7 +22,7 @@ pub(super) fn check<S>(reader: &mut Reader, store: &Store, listeners: &[Configur
         .filter(|(_, has_proof)| !**has_proof);
     let unproven = FenceIndex::of(others.flat_map(|(one, _)| enforced(one)).cloned());
     for (one, has_proof) in listeners.iter().zip(proving) {
-        let wait_of = |fence: &Fenced| match has_proof && unproven.first_like(fence).is_none() {
+        let wait_of = |fence: &FenceSummary| match has_proof && unproven.first_overlapping(fence).is_none() {
             true => &waits.with_proof,
             false => &waits.without_proof,
         };
@@ -31,10 +31,17 @@ pub(super) fn check<S>(reader: &mut Reader, store: &Store, listeners: &[Configur
 }
 
 /// Warns once, at the first rule with the longest wait.
-fn check_listener<'w, S>(reader: &mut Reader, one: &Configured<S>, wait_of: impl Fn(&Fenced) -> &'w Wait) {
+fn check_listener<'w, S>(
+    reader: &mut ConfigReader,
+    one: &CheckedListener<S>,
+    wait_of: impl Fn(&FenceSummary) -> &'w FailoverWait,
+) {
     let name = &one.listener.name;
     let timeouts = reader.drain_timeouts.remove(&**name).unwrap_or_default();
-    let fences = one.fences.iter().filter(|(_, fence)| fence.mode == Mode::Enforce);
+    let fences = one
+        .fences
+        .iter()
+        .filter(|(_, fence)| fence.mode == RuleMode::Enforce);
     let mut short: Vec<_> = fences
         .filter_map(|(at, fence)| Some((*at, &fence.rule, *timeouts.get(&fence.rule)?, wait_of(fence))))
         .filter(|(_, _, timeout, wait)| *timeout < wait.length)
@@ -60,19 +67,19 @@ fn check_listener<'w, S>(reader: &mut Reader, one: &Configured<S>, wait_of: impl
 
 /// How long a request of a new holder can wait at a gate that serves.
 #[derive(Clone)]
-struct Wait {
+struct FailoverWait {
     length: Duration,
     /// The parts of the wait, in words.
     parts: String,
 }
 
-struct Waits {
-    with_proof: Wait,
-    without_proof: Wait,
+struct FailoverWaits {
+    with_proof: FailoverWait,
+    without_proof: FailoverWait,
 }
 
-impl Waits {
-    fn new(reader: &Reader, owner_ttl: Duration, settle_after: Duration) -> Waits {
+impl FailoverWaits {
+    fn new(reader: &ConfigReader, owner_ttl: Duration, settle_after: Duration) -> FailoverWaits {
         let notice = (owner_ttl.min(ALIVE_TTL_MAX) + RETIREMENT, "to notice the failure");
         let mut parts = vec![
             (owner_ttl, "for owner_ttl"),
@@ -82,16 +89,16 @@ impl Waits {
             reader
                 .behaviour
                 .dies_when_paused
-                .then_some((GRACE, "for version: 2")),
+                .then_some((KILL_GRACE, "for version: 2")),
         );
         if reader.added.are_all_active {
             parts.insert(0, notice);
         }
         // With `active: one`, a standby refuses at once until it takes over. No `drain_timeout` covers that time.
-        let without_proof = Wait::of(&parts);
-        Waits {
+        let without_proof = FailoverWait::of(&parts);
+        FailoverWaits {
             with_proof: match reader.added.are_all_active {
-                true => Wait::of(&[notice]),
+                true => FailoverWait::of(&[notice]),
                 false => without_proof.clone(),
             },
             without_proof,
@@ -99,13 +106,13 @@ impl Waits {
     }
 }
 
-impl Wait {
-    fn of(parts: &[(Duration, &str)]) -> Wait {
+impl FailoverWait {
+    fn of(parts: &[(Duration, &str)]) -> FailoverWait {
         let lengths = parts.iter().map(|(length, _)| *length);
         let words = parts
             .iter()
             .map(|(length, why)| format!("{} {why}", show_duration(*length)));
-        Wait {
+        FailoverWait {
             length: lengths.fold(Duration::ZERO, Duration::saturating_add),
             parts: words.collect::<Vec<_>>().join(", "),
         }
@@ -113,7 +120,7 @@ impl Wait {
 }
 
 /// For each listener, whether it has `upstream.proof`. Only its protocol knows the typed value.
-fn have_proof(reader: &Reader, listeners: usize) -> Vec<bool> {
+fn have_proof(reader: &ConfigReader, listeners: usize) -> Vec<bool> {
     let proofs = reader
         .shown
         .iter()

@@ -1,33 +1,39 @@
 //! Guesses what a user meant by an unknown word: a similar word, or the place where the word would be right.
 
-use super::shape::{Key, Shape, below};
+use super::shape::{KeyDefinition, ValueShape, nested_section};
 
 /// Makes the keys that a protocol's listeners have.
-type KeysOf = fn() -> Vec<Key>;
+type ListenerKeysFn = fn() -> Vec<KeyDefinition>;
 
 /// All protocols, and the one of the listener that is being read.
 #[derive(Debug, Default)]
-pub(super) struct Protocols {
+pub(super) struct KnownProtocols {
     /// The word for each protocol, and the keys of its listeners.
-    pub(super) all: Vec<(&'static str, KeysOf)>,
+    pub(super) all: Vec<(&'static str, ListenerKeysFn)>,
     /// The protocol of the listener that is being read.
-    pub(super) present: Option<&'static str>,
+    pub(super) current: Option<&'static str>,
 }
 
 /// A guess at what an unknown key means, as the end of a sentence. `what` names the map, and `keys` are the
 /// keys that it can have.
-pub(super) fn of_key(protocols: &Protocols, what: &'static str, keys: &[Key], name: &str) -> String {
+pub(super) fn for_unknown_key(
+    protocols: &KnownProtocols,
+    what: &'static str,
+    keys: &[KeyDefinition],
+    name: &str,
+) -> String {
     misplaced(keys, name)
         .or_else(|| of_another_protocol(protocols, what, name))
-        .unwrap_or_else(|| near_or_all(what, keys, name))
+        .unwrap_or_else(|| nearest_or_all_keys(what, keys, name))
 }
 
 /// The maps right below this one that have the key.
-fn misplaced(keys: &[Key], name: &str) -> Option<String> {
-    let has = |outer: &&Key| below(&outer.shape).is_some_and(|(_, inner)| knows(&inner, name));
+fn misplaced(keys: &[KeyDefinition], name: &str) -> Option<String> {
+    let has =
+        |outer: &&KeyDefinition| nested_section(&outer.shape).is_some_and(|(_, inner)| knows(&inner, name));
     let places: Vec<_> = keys
         .iter()
-        .filter(|outer| !matches!(outer.shape, Shape::List(_)))
+        .filter(|outer| !matches!(outer.shape, ValueShape::List(_)))
         .filter(has)
         .map(|outer| outer.name)
         .collect();
@@ -35,8 +41,8 @@ fn misplaced(keys: &[Key], name: &str) -> Option<String> {
 }
 
 /// The protocols whose listeners have the key in a map like this one.
-fn of_another_protocol(protocols: &Protocols, what: &'static str, name: &str) -> Option<String> {
-    let own = protocols.present?;
+fn of_another_protocol(protocols: &KnownProtocols, what: &'static str, name: &str) -> Option<String> {
+    let own = protocols.current?;
     let others = protocols.all.iter().filter(|(word, _)| *word != own);
     let words: Vec<&str> = others
         .filter(|(_, keys)| has_like("a listener", &keys(), what, name))
@@ -47,18 +53,19 @@ fn of_another_protocol(protocols: &Protocols, what: &'static str, name: &str) ->
 }
 
 /// Whether there is a map called `what` that knows `name`, here or below.
-fn has_like(here: &str, keys: &[Key], what: &str, name: &str) -> bool {
-    let is_below =
-        |key: &Key| below(&key.shape).is_some_and(|(called, inner)| has_like(called, &inner, what, name));
+fn has_like(here: &str, keys: &[KeyDefinition], what: &str, name: &str) -> bool {
+    let is_below = |key: &KeyDefinition| {
+        nested_section(&key.shape).is_some_and(|(called, inner)| has_like(called, &inner, what, name))
+    };
     (here == what && knows(keys, name)) || keys.iter().any(is_below)
 }
 
-fn knows(keys: &[Key], name: &str) -> bool {
+fn knows(keys: &[KeyDefinition], name: &str) -> bool {
     keys.iter().any(|key| key.name == name)
 }
 
 /// The most similar key. If none is similar, all keys.
-fn near_or_all(what: &str, keys: &[Key], name: &str) -> String {
+fn nearest_or_all_keys(what: &str, keys: &[KeyDefinition], name: &str) -> String {
     let names = || keys.iter().map(|key| key.name);
     match suggestion(name, names()) {
         near if near.is_empty() => format!("; {what} has {}", names().collect::<Vec<_>>().join(", ")),

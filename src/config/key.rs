@@ -2,20 +2,20 @@
 //! its description. All else is made from this line: the field that the program uses, the code that reads it,
 //! the schema, the reference, and the example file.
 
-use super::reader::{Item, Map, Reader};
-use super::shape::{Form, Key, Shape};
+use super::reader::{ConfigItem, ConfigReader, KeyMap};
+use super::shape::{KeyDefinition, ScalarForm, ValueShape};
 use super::tree;
 
 /// What can stand behind a key.
-pub trait Kind {
+pub trait ValueKind {
     /// What the program gets.
     type Value;
 
     /// What a user can write there.
-    fn shape() -> Shape;
+    fn shape() -> ValueShape;
 
     /// Reads what stands there. `None` means that a problem was reported.
-    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<Self::Value>;
+    fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<Self::Value>;
 
     /// The value if the key is left out and has no default. `None` means that the key is required.
     #[must_use]
@@ -25,7 +25,7 @@ pub trait Kind {
 }
 
 /// A kind that is written as one word.
-pub trait Scalar {
+pub trait ScalarKind {
     /// What the program gets.
     type Value;
     /// What it must be, as in "this must be a duration".
@@ -33,7 +33,7 @@ pub trait Scalar {
     /// The same in the plural, as in "this must be a list of durations".
     const SEVERAL: &'static str = "values";
     /// How it is written.
-    const FORM: Form = Form::Text;
+    const FORM: ScalarForm = ScalarForm::Text;
 
     /// Reads it.
     ///
@@ -43,22 +43,26 @@ pub trait Scalar {
 
     /// Reads it in a configuration. A kind overrides this to warn, or to note the clean spelling.
     #[doc(hidden)]
-    fn parse_in(_reader: &mut Reader, _item: &Item<'_>, text: &str) -> Result<Self::Value, String> {
+    fn parse_in(
+        _reader: &mut ConfigReader,
+        _item: &ConfigItem<'_>,
+        text: &str,
+    ) -> Result<Self::Value, String> {
         Self::parse(text)
     }
 }
 
-impl Key {
+impl KeyDefinition {
     /// A key of a section. `name` is the field's name in Rust, and `text` has the lines of the description.
     #[must_use]
-    pub fn new<K: Kind>(
+    pub fn new<K: ValueKind>(
         name: &'static str,
         text: &[&str],
         default: Option<&'static str>,
         example: Option<&'static str>,
-    ) -> Key {
+    ) -> KeyDefinition {
         let lines: Vec<&str> = text.iter().map(|line| line.trim()).collect();
-        Key {
+        KeyDefinition {
             name: plain_name(name),
             text: lines.join(" "),
             shape: K::shape(),
@@ -75,11 +79,11 @@ pub fn plain_name(name: &'static str) -> &'static str {
     name.strip_prefix("r#").unwrap_or(name)
 }
 
-impl Reader {
+impl ConfigReader {
     /// Reads what stands behind a key of this map, or its default.
-    pub fn key<K: Kind>(
+    pub fn key<K: ValueKind>(
         &mut self,
-        map: &Map<'_>,
+        map: &KeyMap<'_>,
         name: &'static str,
         default: Option<&'static str>,
     ) -> Option<K::Value> {
@@ -88,15 +92,15 @@ impl Reader {
         let (node, at) = match (map.entry(name), default) {
             (Some(entry), _) => (&entry.node, entry.at),
             (None, Some(text)) => {
-                implied = tree::implied(text, map.places.at);
+                implied = tree::parse_default(text, map.places.at);
                 (&implied, map.places.at)
             }
             (None, None) => return K::left_out(),
         };
-        let item = Item::new(node, at, map.places.path(name));
+        let item = ConfigItem::new(node, at, map.places.path(name));
         let value = K::read(self, &item);
         // Taken also after a problem: the node of a default is dropped here, and its address is used again.
-        let respelled = std::mem::take(&mut self.respelled);
+        let respelled = std::mem::take(&mut self.canonical_spellings);
         let value = value?;
         let shown = K::shape().show(node, &respelled);
         self.shown.extend(shown.map(|json| (item.path, json)));
@@ -105,15 +109,15 @@ impl Reader {
 }
 
 /// A map with known keys. Declared by [`section!`](crate::section).
-pub trait Section: Sized {
+pub trait ConfigSection: Sized {
     /// What it is called in a problem.
     const WHAT: &'static str;
 
     /// Its keys.
-    fn keys() -> Vec<Key>;
+    fn keys() -> Vec<KeyDefinition>;
 
     /// Reads them. `None` means that a problem was reported.
-    fn read_keys(reader: &mut Reader, map: &Map<'_>) -> Option<Self>;
+    fn read_keys(reader: &mut ConfigReader, map: &KeyMap<'_>) -> Option<Self>;
 }
 
 /// Declares a map of the configuration: a struct with one field a key.
@@ -151,21 +155,21 @@ macro_rules! section {
         $crate::section!(@kind $name [$name] keys _reader { Some(keys) });
     };
     (@kind $name:ident [$made:ty] $keys:ident $reader:ident $check:block) => {
-        impl $crate::config::Kind for $name {
+        impl $crate::config::ValueKind for $name {
             type Value = $made;
 
-            fn shape() -> $crate::config::Shape {
-                $crate::config::Shape::Section(
-                    <Self as $crate::config::Section>::WHAT,
-                    <Self as $crate::config::Section>::keys,
+            fn shape() -> $crate::config::ValueShape {
+                $crate::config::ValueShape::Section(
+                    <Self as $crate::config::ConfigSection>::WHAT,
+                    <Self as $crate::config::ConfigSection>::keys,
                 )
             }
 
             fn read(
-                $reader: &mut $crate::config::Reader,
-                item: &$crate::config::Item<'_>,
+                $reader: &mut $crate::config::ConfigReader,
+                item: &$crate::config::ConfigItem<'_>,
             ) -> Option<Self::Value> {
-                use $crate::config::Section;
+                use $crate::config::ConfigSection;
                 let map = $reader.open(item, Self::WHAT, Self::keys())?;
                 let $keys = Self::read_keys($reader, &map)?;
                 $check
@@ -199,14 +203,14 @@ macro_rules! section {
         $vis struct $name {
             /// Where the keys stand.
             #[allow(dead_code, reason = "a section without checks has no use for it")]
-            pub places: $crate::config::Places,
+            pub places: $crate::config::KeyPlaces,
             $(
                 /// More keys of the same map.
                 pub $first: $of_first,
             )*
             $(
                 $(#[doc = $text])+
-                pub $key: <$kind as $crate::config::Kind>::Value,
+                pub $key: <$kind as $crate::config::ValueKind>::Value,
             )+
             $(
                 /// More keys of the same map.
@@ -214,33 +218,33 @@ macro_rules! section {
             )*
         }
 
-        impl $crate::config::Section for $name {
+        impl $crate::config::ConfigSection for $name {
             const WHAT: &'static str = $what;
 
-            fn keys() -> Vec<$crate::config::Key> {
+            fn keys() -> Vec<$crate::config::KeyDefinition> {
                 [
-                    $(<$of_first as $crate::config::Section>::keys(),)*
-                    vec![$($crate::config::Key::new::<$kind>(
+                    $(<$of_first as $crate::config::ConfigSection>::keys(),)*
+                    vec![$($crate::config::KeyDefinition::new::<$kind>(
                         stringify!($key),
                         &[$($text),+],
                         None$(.or(Some($default)))?,
                         None$(.or(Some($example)))?,
                     )),+],
-                    $(<$of_last as $crate::config::Section>::keys(),)*
-                    $(<$added as $crate::config::Section>::keys(),)?
+                    $(<$of_last as $crate::config::ConfigSection>::keys(),)*
+                    $(<$added as $crate::config::ConfigSection>::keys(),)?
                 ]
                 .concat()
             }
 
             fn read_keys(
-                reader: &mut $crate::config::Reader,
-                map: &$crate::config::Map<'_>,
+                reader: &mut $crate::config::ConfigReader,
+                map: &$crate::config::KeyMap<'_>,
             ) -> Option<Self> {
                 // All keys are read before the first `?`, so that the user gets all problems at once.
-                $(let $first = <$of_first as $crate::config::Section>::read_keys(reader, map);)*
+                $(let $first = <$of_first as $crate::config::ConfigSection>::read_keys(reader, map);)*
                 $(let $key = reader.key::<$kind>(map, stringify!($key), None$(.or(Some($default)))?);)+
-                $(let $last = <$of_last as $crate::config::Section>::read_keys(reader, map);)*
-                $(<$added as $crate::config::Section>::read_keys(reader, map)?.add_to(reader);)?
+                $(let $last = <$of_last as $crate::config::ConfigSection>::read_keys(reader, map);)*
+                $(<$added as $crate::config::ConfigSection>::read_keys(reader, map)?.add_to(reader);)?
                 Some($name {
                     places: map.places.clone(),
                     $($first: $first?,)*
@@ -252,14 +256,14 @@ macro_rules! section {
     };
 }
 
-impl<S: Scalar> Kind for S {
+impl<S: ScalarKind> ValueKind for S {
     type Value = S::Value;
 
-    fn shape() -> Shape {
-        Shape::Scalar(S::WHAT, S::SEVERAL, S::FORM)
+    fn shape() -> ValueShape {
+        ValueShape::Scalar(S::WHAT, S::SEVERAL, S::FORM)
     }
 
-    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<S::Value> {
+    fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<S::Value> {
         let text = reader.text(item, S::WHAT)?;
         S::parse_in(reader, item, text)
             .map_err(|message| reader.problem(item.node.at, format!("{}: {message}", item.path)))

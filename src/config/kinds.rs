@@ -1,24 +1,24 @@
 //! Kinds that are made of other kinds: keys that can be left out, lists, choices of words, and maps with the
 //! user's own keys.
 
-use super::key::{Kind, Scalar};
-use super::problem::At;
-use super::reader::{Item, Reader};
-use super::shape::Shape;
-use super::tree::Value;
+use super::key::{ScalarKind, ValueKind};
+use super::problem::FilePosition;
+use super::reader::{ConfigItem, ConfigReader};
+use super::shape::ValueShape;
+use super::tree::YamlValue;
 
 /// A key that can be left out.
 #[derive(Debug)]
 pub struct Optional<K>(K);
 
-impl<K: Kind> Kind for Optional<K> {
+impl<K: ValueKind> ValueKind for Optional<K> {
     type Value = Option<K::Value>;
 
-    fn shape() -> Shape {
+    fn shape() -> ValueShape {
         K::shape()
     }
 
-    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<Self::Value> {
+    fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<Self::Value> {
         K::read(reader, item).map(Some)
     }
 
@@ -29,9 +29,9 @@ impl<K: Kind> Kind for Optional<K> {
 
 /// A value, and its place in the file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Placed<T> {
+pub struct PlacedValue<T> {
     /// Where.
-    pub at: At,
+    pub at: FilePosition,
     /// The value.
     pub value: T,
 }
@@ -40,16 +40,16 @@ pub struct Placed<T> {
 #[derive(Debug)]
 pub struct WithPlace<K>(K);
 
-impl<K: Kind> Kind for WithPlace<K> {
-    type Value = Placed<K::Value>;
+impl<K: ValueKind> ValueKind for WithPlace<K> {
+    type Value = PlacedValue<K::Value>;
 
-    fn shape() -> Shape {
+    fn shape() -> ValueShape {
         K::shape()
     }
 
-    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<Self::Value> {
+    fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<Self::Value> {
         let at = item.node.at;
-        K::read(reader, item).map(|value| Placed { at, value })
+        K::read(reader, item).map(|value| PlacedValue { at, value })
     }
 }
 
@@ -57,23 +57,23 @@ impl<K: Kind> Kind for WithPlace<K> {
 #[derive(Debug)]
 pub struct List<K>(K);
 
-impl<K: Kind> Kind for List<K> {
+impl<K: ValueKind> ValueKind for List<K> {
     type Value = Vec<K::Value>;
 
-    fn shape() -> Shape {
-        Shape::List(Box::new(K::shape()))
+    fn shape() -> ValueShape {
+        ValueShape::List(Box::new(K::shape()))
     }
 
-    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<Self::Value> {
+    fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<Self::Value> {
         let what = match K::shape() {
-            Shape::Scalar(_, several, _) => format!("a list of {several}"),
+            ValueShape::Scalar(_, several, _) => format!("a list of {several}"),
             _ => "a list".to_owned(),
         };
         let entries = reader.entries(item, &what)?;
         // Wrong entries were reported. The others are kept, so that more problems can be found.
         let mut values = Vec::new();
         for entry in &entries {
-            if reader.problems.is_cut() {
+            if reader.problems.is_truncated() {
                 return None;
             }
             values.extend(K::read(reader, entry));
@@ -86,16 +86,16 @@ impl<K: Kind> Kind for List<K> {
 #[derive(Debug)]
 pub struct MaybeEmpty<K>(K);
 
-impl<K: Kind> Kind for MaybeEmpty<K> {
+impl<K: ValueKind> ValueKind for MaybeEmpty<K> {
     type Value = Vec<K::Value>;
 
-    fn shape() -> Shape {
+    fn shape() -> ValueShape {
         List::<K>::shape()
     }
 
-    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<Self::Value> {
+    fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<Self::Value> {
         match &item.node.value {
-            Value::List(nodes) if nodes.is_empty() => Some(Vec::new()),
+            YamlValue::List(nodes) if nodes.is_empty() => Some(Vec::new()),
             _ => List::<K>::read(reader, item),
         }
     }
@@ -105,16 +105,16 @@ impl<K: Kind> Kind for MaybeEmpty<K> {
 #[derive(Debug)]
 pub struct AnyNumber<K>(K);
 
-impl<K: Kind> Kind for AnyNumber<K> {
+impl<K: ValueKind> ValueKind for AnyNumber<K> {
     type Value = Vec<K::Value>;
 
-    fn shape() -> Shape {
+    fn shape() -> ValueShape {
         OneOrMore::<K>::shape()
     }
 
-    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<Self::Value> {
+    fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<Self::Value> {
         match &item.node.value {
-            Value::List(nodes) if nodes.is_empty() => Some(Vec::new()),
+            YamlValue::List(nodes) if nodes.is_empty() => Some(Vec::new()),
             _ => OneOrMore::<K>::read(reader, item),
         }
     }
@@ -128,22 +128,22 @@ impl<K: Kind> Kind for AnyNumber<K> {
 #[derive(Debug)]
 pub struct OneOrMore<K>(K);
 
-impl<K: Kind> Kind for OneOrMore<K> {
+impl<K: ValueKind> ValueKind for OneOrMore<K> {
     type Value = Vec<K::Value>;
 
-    fn shape() -> Shape {
-        Shape::OneOrMore(Box::new(K::shape()))
+    fn shape() -> ValueShape {
+        ValueShape::OneOrMore(Box::new(K::shape()))
     }
 
-    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<Self::Value> {
-        if let Value::List(_) = item.node.value {
+    fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<Self::Value> {
+        if let YamlValue::List(_) = item.node.value {
             return List::<K>::read(reader, item);
         }
         let what = match K::shape() {
-            Shape::Scalar(_, several, _) => format!("one of {several}, or a list"),
+            ValueShape::Scalar(_, several, _) => format!("one of {several}, or a list"),
             _ => "one value, or a list".to_owned(),
         };
-        K::read(reader, &item.as_what(what)).map(|value| vec![value])
+        K::read(reader, &item.expecting(what)).map(|value| vec![value])
     }
 }
 
@@ -151,16 +151,16 @@ impl<K: Kind> Kind for OneOrMore<K> {
 #[derive(Debug)]
 pub struct Pairs<K, V>(K, V);
 
-impl<K: Scalar, V: Kind> Kind for Pairs<K, V> {
-    type Value = Vec<(Placed<K::Value>, V::Value)>;
+impl<K: ScalarKind, V: ValueKind> ValueKind for Pairs<K, V> {
+    type Value = Vec<(PlacedValue<K::Value>, V::Value)>;
 
-    fn shape() -> Shape {
-        Shape::Pairs
+    fn shape() -> ValueShape {
+        ValueShape::Pairs
     }
 
-    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<Self::Value> {
+    fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<Self::Value> {
         let entries = match &item.node.value {
-            Value::Map(entries) if !entries.is_empty() => entries,
+            YamlValue::Map(entries) if !entries.is_empty() => entries,
             _ => {
                 reader.wrong_kind(item, &item.path, "a map of field names and their values");
                 return None;
@@ -169,14 +169,14 @@ impl<K: Scalar, V: Kind> Kind for Pairs<K, V> {
         let mut pairs = Vec::new();
         for entry in entries.iter() {
             let path = format!("{}.{}", item.path, entry.key);
-            let mut item = Item::new(&entry.node, entry.at, path.clone());
-            if !matches!(V::shape(), Shape::Section(..)) {
-                item = item.as_what("one value");
+            let mut item = ConfigItem::new(&entry.node, entry.at, path.clone());
+            if !matches!(V::shape(), ValueShape::Section(..)) {
+                item = item.expecting("one value");
             }
             let value = V::read(reader, &item);
             let at = entry.at;
             match K::parse(&entry.key) {
-                Ok(key) => pairs.extend(value.map(|value| (Placed { at, value: key }, value))),
+                Ok(key) => pairs.extend(value.map(|value| (PlacedValue { at, value: key }, value))),
                 Err(message) => reader.problem(at, format!("{path}: {message}")),
             }
         }
@@ -193,27 +193,27 @@ pub enum Either<V, M> {
     Map(M),
 }
 
-impl<V: Kind, M: Kind> Kind for Either<V, M> {
+impl<V: ValueKind, M: ValueKind> ValueKind for Either<V, M> {
     type Value = Either<V::Value, M::Value>;
 
-    fn shape() -> Shape {
-        Shape::Either(Box::new(V::shape()), Box::new(M::shape()))
+    fn shape() -> ValueShape {
+        ValueShape::Either(Box::new(V::shape()), Box::new(M::shape()))
     }
 
-    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<Either<V::Value, M::Value>> {
-        if let Value::Map(_) = item.node.value {
+    fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<Either<V::Value, M::Value>> {
+        if let YamlValue::Map(_) = item.node.value {
             return M::read(reader, item).map(Either::Map);
         }
         let what = match V::shape() {
-            Shape::Scalar(what, ..) => format!("{what}, or a map"),
+            ValueShape::Scalar(what, ..) => format!("{what}, or a map"),
             _ => "a value, or a map".to_owned(),
         };
-        V::read(reader, &item.as_what(what)).map(Either::Value)
+        V::read(reader, &item.expecting(what)).map(Either::Value)
     }
 }
 
 /// A type whose values are words in the configuration. Declared by [`words!`](crate::words).
-pub trait Word: Copy + 'static {
+pub trait WordEnum: Copy + 'static {
     /// The words, and what each means to the program.
     const WORDS: &'static [(&'static str, Self)];
 }
@@ -222,7 +222,7 @@ pub trait Word: Copy + 'static {
 #[macro_export]
 macro_rules! words {
     ($($kind:ty: $($word:literal => $value:expr),+;)+) => {$(
-        impl $crate::config::Word for $kind {
+        impl $crate::config::WordEnum for $kind {
             const WORDS: &'static [(&'static str, Self)] = &[$(($word, $value)),+];
         }
     )+};
@@ -232,14 +232,14 @@ macro_rules! words {
 #[derive(Debug)]
 pub struct Choice<W>(W);
 
-impl<W: Word> Kind for Choice<W> {
+impl<W: WordEnum> ValueKind for Choice<W> {
     type Value = W;
 
-    fn shape() -> Shape {
-        Shape::Words(W::WORDS.iter().map(|(word, _)| *word).collect())
+    fn shape() -> ValueShape {
+        ValueShape::Words(W::WORDS.iter().map(|(word, _)| *word).collect())
     }
 
-    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<W> {
+    fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<W> {
         reader.choose(item, W::WORDS)
     }
 }

@@ -6,26 +6,26 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use super::across::check_across;
-use super::added::AddedSettings;
-use super::client::Access;
-use super::common::Common;
+use super::added_settings::AddedSettings;
+use super::client::ListenerAccess;
 use super::kinds::Optional;
 use super::observing;
 use super::own_password::OwnPassword;
-use super::problem::At;
-use super::reader::{Item, Map, Places, Reader};
+use super::problem::FilePosition;
+use super::reader::{ConfigItem, ConfigReader, KeyMap, KeyPlaces};
+use super::reload_keys::ReloadKeys;
+use super::rule_conflicts::check_rule_conflicts;
 use super::sentinels::{SentinelAccess, SentinelKeys};
-use super::session_keys::SessionKeys;
-use super::shape::{Key, Shape};
+use super::shape::{KeyDefinition, ValueShape};
+use super::shared_values::SharedValues;
 use super::tls::{self, Alpn, ClientTlsKeys, ServerTlsKeys};
-use super::tree::Value;
-use super::url::{Target, Url};
+use super::tree::YamlValue;
+use super::url::{UpstreamTarget, UpstreamUrl};
 use super::url_options::UrlTls;
 use super::values::{Bind, Count, Name, Positive, show_duration};
-use super::version::Behaviour;
-use crate::clients::aws::Role;
-use crate::decide::rules::{Fenced, Mode};
+use super::version::VersionBehaviour;
+use crate::clients::aws::AwsRole;
+use crate::decide::rules::{FenceSummary, RuleMode};
 use crate::net::{ClientTls, ServerTls};
 use crate::section;
 
@@ -37,27 +37,27 @@ pub struct ProtocolEntry<S> {
     /// What it is, in whole sentences.
     pub about: &'static str,
     /// The keys of its listeners.
-    pub keys: fn() -> Vec<Key>,
+    pub keys: fn() -> Vec<KeyDefinition>,
     /// Reads and checks them. `None` means that a problem was reported.
-    pub read: fn(&mut Reader, &Map<'_>) -> Option<Configured<S>>,
+    pub read: fn(&mut ConfigReader, &KeyMap<'_>) -> Option<CheckedListener<S>>,
 }
 
 /// One listener of a checked configuration.
 #[derive(Debug)]
-pub struct Configured<S> {
+pub struct CheckedListener<S> {
     /// What all listeners have.
-    pub listener: Arc<Listener>,
+    pub listener: Arc<ListenerConfig>,
     /// The settings of its protocol.
     pub settings: S,
     /// How many rules it has.
     pub rules: usize,
     /// The fences of its rules, each with its place in the file.
-    pub fences: Vec<(At, Fenced)>,
+    pub fences: Vec<(FilePosition, FenceSummary)>,
 }
 
 /// One address that takes requests for one backend.
 #[derive(Clone, Debug)]
-pub struct Listener {
+pub struct ListenerConfig {
     /// Its name, for metrics and logs.
     pub name: Arc<str>,
     /// The word for its protocol.
@@ -67,33 +67,33 @@ pub struct Listener {
     /// TLS towards clients.
     pub tls: Option<Arc<ServerTls>>,
     /// The backend.
-    pub upstream: Upstream,
+    pub upstream: UpstreamConfig,
     /// The way to the Sentinels, if the backend's URL names some.
     pub(crate) sentinels: Option<SentinelAccess>,
     /// `upstream.password_file`.
     pub(crate) own_password: Option<OwnPassword>,
-    pub(crate) access: Access,
+    pub(crate) access: ListenerAccess,
     /// What the `version` of its configuration means.
-    pub(crate) behaviour: Behaviour,
+    pub(crate) behaviour: VersionBehaviour,
     pub(crate) added: AddedSettings,
     /// The role with which the gate logs in to S3. The server renews its keys.
-    pub(crate) role: Option<Arc<Role>>,
+    pub(crate) role: Option<Arc<AwsRole>>,
     /// The warnings about its whole configuration, for the admin address.
     pub(crate) all_warnings: OnceLock<Arc<[String]>>,
     /// Set before it serves.
-    pub(crate) session_keys: OnceLock<SessionKeys>,
+    pub(crate) reload_keys: OnceLock<ReloadKeys>,
     /// What it uses together with the other listeners of its configuration.
-    pub(crate) common: Arc<Common>,
+    pub(crate) shared_values: Arc<SharedValues>,
     /// Set when all listeners are read.
     all_binds: OnceLock<Arc<[SocketAddr]>>,
-    pub(super) places: Places,
+    pub(super) places: KeyPlaces,
 }
 
-impl Listener {
-    pub(crate) fn mode(&self) -> Mode {
+impl ListenerConfig {
+    pub(crate) fn mode(&self) -> RuleMode {
         match self.added.only_observes {
-            true => Mode::Observe,
-            false => Mode::Enforce,
+            true => RuleMode::Observe,
+            false => RuleMode::Enforce,
         }
     }
 
@@ -107,9 +107,9 @@ impl Listener {
 
 /// A backend.
 #[derive(Clone, Debug)]
-pub struct Upstream {
+pub struct UpstreamConfig {
     /// Where it is.
-    pub url: Url,
+    pub url: UpstreamUrl,
     /// TLS towards it.
     pub tls: Option<Arc<ClientTls>>,
     /// How long a connect may take.
@@ -120,11 +120,11 @@ pub struct Upstream {
     pub max_connections: usize,
 }
 
-impl Upstream {
+impl UpstreamConfig {
     /// The same backend, for a protocol that begins without TLS and then asks for it.
     #[must_use]
-    pub fn without_tls(&self) -> Upstream {
-        Upstream {
+    pub fn without_tls(&self) -> UpstreamConfig {
+        UpstreamConfig {
             tls: None,
             ..self.clone()
         }
@@ -132,12 +132,12 @@ impl Upstream {
 
     /// Whether the sessions that outlast a reload from `earlier` have the server that this leads to. If one of the
     /// two names several servers, all other sessions are reset.
-    pub(crate) fn takes_sessions_of(&self, earlier: &Upstream) -> bool {
-        self.url == earlier.url || self.url.names_several() || earlier.url.names_several()
+    pub(crate) fn takes_sessions_of(&self, earlier: &UpstreamConfig) -> bool {
+        self.url == earlier.url || self.url.has_several_servers() || earlier.url.has_several_servers()
     }
 
     /// Whether a connection of the one would do for the other.
-    pub(crate) fn connects_like(&self, other: &Upstream) -> bool {
+    pub(crate) fn connects_like(&self, other: &UpstreamConfig) -> bool {
         let has_same_tls = match (&self.tls, &other.tls) {
             (Some(own), Some(other)) => own.is_like(other),
             (own, other) => own.is_none() && other.is_none(),
@@ -146,9 +146,9 @@ impl Upstream {
     }
 
     /// One of its several servers.
-    pub(crate) fn at(&self, server: &Url) -> Upstream {
+    pub(crate) fn at(&self, server: &UpstreamUrl) -> UpstreamConfig {
         let host = server.host().unwrap_or_default();
-        Upstream {
+        UpstreamConfig {
             url: server.clone(),
             tls: self.tls.as_ref().map(|tls| Arc::new(tls.for_host(host))),
             ..self.clone()
@@ -156,7 +156,7 @@ impl Upstream {
     }
 }
 
-impl fmt::Display for Upstream {
+impl fmt::Display for UpstreamConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.url.fmt(f)
     }
@@ -192,32 +192,32 @@ impl ListenerKeys {
     /// problem was reported.
     pub fn listener(
         &self,
-        reader: &mut Reader,
+        reader: &mut ConfigReader,
         alpn: Alpn,
         backend: &UpstreamKeys,
-        url: &Url,
+        url: &UpstreamUrl,
         settle_after: Duration,
-    ) -> Option<Arc<Listener>> {
+    ) -> Option<Arc<ListenerConfig>> {
         self.listener_with(reader, alpn, (backend, None), url, settle_after)
     }
 
     /// The same for a backend that may have Sentinels.
     pub(crate) fn listener_with(
         &self,
-        reader: &mut Reader,
+        reader: &mut ConfigReader,
         alpn: Alpn,
         (backend, sentinels): (&UpstreamKeys, Option<&SentinelKeys>),
-        url: &Url,
+        url: &UpstreamUrl,
         settle_after: Duration,
-    ) -> Option<Arc<Listener>> {
+    ) -> Option<Arc<ListenerConfig>> {
         if reader.added.only_observes {
             let has_certificate =
                 backend.tls.iter().any(|tls| tls.cert_file.is_some()) || reader.url_tls.has_certificate();
-            observing::refuse_lending(reader, &self.places, &backend.places, has_certificate);
+            observing::refuse_gate_credentials(reader, &self.places, &backend.places, has_certificate);
         }
-        let upstream = Upstream {
+        let upstream = UpstreamConfig {
             url: url.clone(),
-            tls: tls::towards(reader, &backend.places, url, backend.tls.as_ref(), alpn)?,
+            tls: tls::load_upstream_tls(reader, &backend.places, url, backend.tls.as_ref(), alpn)?,
             connect_timeout: backend.connect_timeout,
             settle_after,
             max_connections: backend.max_connections,
@@ -231,29 +231,29 @@ impl ListenerKeys {
             None => None,
         };
         for server in url
-            .several()
+            .server_list()
             .map_or_else(|| vec![url.clone()], |several| several.hosts)
         {
-            if let Target::Tcp { host, port } = &server.target
+            if let UpstreamTarget::Tcp { host, port } = &server.target
                 && *port == self.bind.port()
             {
                 self.check_own_port(reader, host);
             }
         }
-        Some(Arc::new(Listener {
+        Some(Arc::new(ListenerConfig {
             name: self.name.as_str().into(),
             protocol: reader.protocol(),
             bind: self.bind,
             tls,
             upstream,
-            sentinels: sentinels.filter(|_| url.names_several()),
+            sentinels: sentinels.filter(|_| url.has_several_servers()),
             own_password: reader.own_password.take(),
             access: reader.access.clone(),
             behaviour: reader.behaviour,
             added: reader.added.clone(),
             all_warnings: OnceLock::new(),
-            session_keys: OnceLock::new(),
-            common: Arc::clone(&reader.common),
+            reload_keys: OnceLock::new(),
+            shared_values: Arc::clone(&reader.shared_values),
             all_binds: OnceLock::new(),
             role: None,
             places: self.places.clone(),
@@ -261,7 +261,7 @@ impl ListenerKeys {
     }
 
     /// Checks the host of a backend that has the same port as the listener.
-    fn check_own_port(&self, reader: &mut Reader, host: &str) {
+    fn check_own_port(&self, reader: &mut ConfigReader, host: &str) {
         let (at, path) = (self.places.key("upstream"), self.places.path("upstream"));
         let ip = self.bind.ip();
         let is_local = ["localhost", "127.0.0.1", "::1"].contains(&&*host.to_ascii_lowercase());
@@ -280,8 +280,8 @@ impl ListenerKeys {
 
 /// Reads `settle_after`, whose default is `response_timeout`; both stand in the map of `places`.
 pub fn settle_after(
-    reader: &mut Reader,
-    places: &Places,
+    reader: &mut ConfigReader,
+    places: &KeyPlaces,
     settle_after: Option<Duration>,
     response_timeout: Duration,
 ) -> Duration {
@@ -304,53 +304,57 @@ pub fn settle_after(
     settle_after
 }
 
-impl Reader {
+impl ConfigReader {
     /// The protocol of the listener that is being read.
     #[must_use]
     pub fn protocol(&self) -> &'static str {
-        self.protocols.present.unwrap_or(BY_DEFAULT)
+        self.protocols.current.unwrap_or(DEFAULT_PROTOCOL)
     }
 }
 
 /// The protocol of a listener that names none.
-const BY_DEFAULT: &str = "http";
+const DEFAULT_PROTOCOL: &str = "http";
 
 /// All keys of a listener of this protocol.
-pub(super) fn keys_of(word: &'static str, about: &'static str, keys: fn() -> Vec<Key>) -> Vec<Key> {
-    let is_default = word == BY_DEFAULT;
+pub(super) fn keys_of(
+    word: &'static str,
+    about: &'static str,
+    keys: fn() -> Vec<KeyDefinition>,
+) -> Vec<KeyDefinition> {
+    let is_default = word == DEFAULT_PROTOCOL;
     let mut all = keys();
-    let protocol = Key {
+    let protocol = KeyDefinition {
         name: "protocol",
         text: about.to_owned(),
-        shape: Shape::Words(vec![word]),
-        default: is_default.then_some(BY_DEFAULT),
+        shape: ValueShape::Words(vec![word]),
+        default: is_default.then_some(DEFAULT_PROTOCOL),
         required: !is_default,
         example: Some(word),
     };
     let at = 2.min(all.len());
-    let shared = [vec![protocol], observing::keys(word), Access::keys(word)];
+    let shared = [vec![protocol], observing::keys(word), ListenerAccess::keys(word)];
     all.splice(at..at, shared.into_iter().flatten());
     all
 }
 
 /// Reads all listeners. `None` means that a problem was reported.
 pub(super) fn read<S>(
-    reader: &mut Reader,
-    root: &Map<'_>,
+    reader: &mut ConfigReader,
+    root: &KeyMap<'_>,
     protocols: &[&ProtocolEntry<S>],
     admin: Option<SocketAddr>,
-) -> Option<Vec<Configured<S>>> {
+) -> Option<Vec<CheckedListener<S>>> {
     let entry = root.entry("listeners")?;
-    let item = Item::new(&entry.node, entry.at, "listeners".to_owned());
+    let item = ConfigItem::new(&entry.node, entry.at, "listeners".to_owned());
     let entries = reader.entries(&item, "a list")?;
     let added_at_top = reader.added.clone();
     let mut listeners = Vec::new();
     for item in &entries {
-        if reader.problems.is_cut() {
+        if reader.problems.is_truncated() {
             return None;
         }
         listeners.extend(read_one(reader, item, protocols));
-        reader.protocols.present = None;
+        reader.protocols.current = None;
         reader.url_tls = UrlTls::default();
         reader.added.clone_from(&added_at_top);
     }
@@ -365,49 +369,50 @@ pub(super) fn read<S>(
         one.listener.all_binds.get_or_init(|| Arc::clone(&binds));
     }
     let origins: Vec<_> = listeners.iter().flat_map(|one| &one.fences).collect();
-    check_across(reader, &origins);
+    check_rule_conflicts(reader, &origins);
     Some(listeners)
 }
 
 fn read_one<S>(
-    reader: &mut Reader,
-    item: &Item<'_>,
+    reader: &mut ConfigReader,
+    item: &ConfigItem<'_>,
     protocols: &[&ProtocolEntry<S>],
-) -> Option<Configured<S>> {
+) -> Option<CheckedListener<S>> {
     let protocol = protocol_of(reader, item, protocols)?;
-    reader.protocols.present = Some(protocol.word);
+    reader.protocols.current = Some(protocol.word);
     let keys = keys_of(protocol.word, protocol.about, protocol.keys);
     let map = reader.open(item, "a listener", keys)?;
     let word = (format!("{}.protocol", item.path), protocol.word.into());
     reader.shown.push(word);
     // After a problem, the configuration is not used.
-    reader.access = Access::read(reader, &map).unwrap_or_default();
+    reader.access = ListenerAccess::read(reader, &map).unwrap_or_default();
     observing::read(reader, &map);
     (protocol.read)(reader, &map)
 }
 
 /// The protocol of a listener. It decides which other keys the listener can have.
 fn protocol_of<'p, S>(
-    reader: &mut Reader,
-    item: &Item<'_>,
+    reader: &mut ConfigReader,
+    item: &ConfigItem<'_>,
     protocols: &[&'p ProtocolEntry<S>],
 ) -> Option<&'p ProtocolEntry<S>> {
-    let told = match &item.node.value {
-        Value::Map(entries) => entries.iter().find(|entry| &*entry.key == "protocol"),
+    let written = match &item.node.value {
+        YamlValue::Map(entries) => entries.iter().find(|entry| &*entry.key == "protocol"),
         _ => None,
     };
-    let Some(entry) = told else {
-        return protocols.iter().find(|one| one.word == BY_DEFAULT).copied();
+    let Some(entry) = written else {
+        return protocols.iter().find(|one| one.word == DEFAULT_PROTOCOL).copied();
     };
     let path = format!("{}.protocol", item.path);
     let words: Vec<_> = protocols.iter().map(|one| (one.word, *one)).collect();
-    reader.choose(&Item::new(&entry.node, entry.at, path), &words)
+    reader.choose(&ConfigItem::new(&entry.node, entry.at, path), &words)
 }
 
 /// Two listeners with one name would share their metrics.
-fn check_names<S>(reader: &mut Reader, listeners: &[Configured<S>]) {
+fn check_names<S>(reader: &mut ConfigReader, listeners: &[CheckedListener<S>]) {
     let mut firsts = HashMap::new();
-    for (index, Listener { name, places, .. }) in listeners.iter().map(|one| &*one.listener).enumerate() {
+    for (index, ListenerConfig { name, places, .. }) in listeners.iter().map(|one| &*one.listener).enumerate()
+    {
         let at = places.value("name");
         let (first, first_at) = *firsts.entry(name).or_insert((index, at));
         if first != index {
@@ -420,11 +425,15 @@ fn check_names<S>(reader: &mut Reader, listeners: &[Configured<S>]) {
 }
 
 /// Two listeners can't share an address.
-fn check_addresses<S>(reader: &mut Reader, listeners: &[Configured<S>], admin: Option<SocketAddr>) {
+fn check_addresses<S>(
+    reader: &mut ConfigReader,
+    listeners: &[CheckedListener<S>],
+    admin: Option<SocketAddr>,
+) {
     let admin = admin.map(|address| (address.port(), vec![(address.ip(), "admin.bind".to_owned())]));
     let mut by_port: HashMap<u16, Vec<(IpAddr, String)>> = admin.into_iter().collect();
     let listeners = listeners.iter().map(|one| &*one.listener);
-    for Listener { bind, places, .. } in listeners.filter(|listener| listener.bind.port() != 0) {
+    for ListenerConfig { bind, places, .. } in listeners.filter(|listener| listener.bind.port() != 0) {
         let (at, path) = (places.value("bind"), places.path("bind"));
         let taken = by_port.entry(bind.port()).or_default();
         if let Some((_, by)) = taken.iter().find(|(ip, _)| collide(*ip, bind.ip())) {

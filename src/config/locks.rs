@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use super::kinds::Optional;
-use super::reader::Reader;
+use super::reader::ConfigReader;
 use super::secret::read_password;
-use super::shape::Form;
+use super::shape::ScalarForm;
 use super::values::{File, Flag, Name, Text};
 use crate::base::TokenFormat;
-use crate::decide::rules::{Fenced, Guards, LockNames};
+use crate::decide::rules::{FenceSummary, LockMappings, LockNames};
 use crate::locks::ServiceUrl;
 use crate::{scalars, section};
 
 /// A lock service, and the resources that its locks guard.
 #[derive(Clone, PartialEq, Debug)]
-pub struct LockService {
+pub struct LockServiceConfig {
     /// Its name in metrics and logs.
     pub name: String,
     /// Where it is.
@@ -29,7 +29,7 @@ pub struct LockService {
     pub confirm: bool,
 }
 
-impl LockService {
+impl LockServiceConfig {
     /// Names the lock of a resource for people. `None` if this service has none for it.
     #[must_use]
     pub fn describe_lock(&self, resource: &str) -> Option<String> {
@@ -40,7 +40,7 @@ impl LockService {
 
 section! {
     /// Locks, the resources that they guard, and their service.
-    pub struct LockKeys = "a lock service" {
+    pub struct LockServiceKeys = "a lock service" {
         /// The name of the service in metrics and logs.
         name: Name => "jobs",
         /// The service's URL as for `fencegate hold --lock`, but without the name of a lock. If left out, no
@@ -67,28 +67,32 @@ section! {
 
 scalars! {
     /// A URL that may have a password in it.
-    SecretUrl(ServiceUrl): "a URL", "URLs", Form::Secret, ServiceUrl::parse;
+    SecretUrl(ServiceUrl): "a URL", "URLs", ScalarForm::Secret, ServiceUrl::parse;
 }
 
-impl Reader {
+impl ConfigReader {
     /// Which lock guards which resource.
-    pub(crate) fn guards(&self) -> Arc<Guards> {
+    pub(crate) fn guards(&self) -> Arc<LockMappings> {
         Arc::clone(&self.guards)
     }
 }
 
 /// The names of all entries. [`check`] reports those that can't be read.
-pub(super) fn guards(all: &[LockKeys]) -> Arc<Guards> {
-    Arc::new(Guards::new(all.iter().filter_map(|keys| keys.names().ok())))
+pub(super) fn guards(all: &[LockServiceKeys]) -> Arc<LockMappings> {
+    Arc::new(LockMappings::new(all.iter().filter_map(|keys| keys.names().ok())))
 }
 
 /// Checks the entries against each other and against the fences of all rules. Returns those with a service.
-pub(super) fn check(reader: &mut Reader, all: &[LockKeys], fences: &[&Fenced]) -> Vec<LockService> {
+pub(super) fn check(
+    reader: &mut ConfigReader,
+    all: &[LockServiceKeys],
+    fences: &[&FenceSummary],
+) -> Vec<LockServiceConfig> {
     let (mut services, mut seen) = (Vec::new(), Vec::<(&str, LockNames)>::new());
     // After a problem, the fences of a listener or of a rule may be missing.
     let has_all_fences = reader.problems.is_empty();
     for keys in all {
-        if reader.problems.is_cut() {
+        if reader.problems.is_truncated() {
             break;
         }
         let url = keys.url(reader);
@@ -112,7 +116,7 @@ pub(super) fn check(reader: &mut Reader, all: &[LockKeys], fences: &[&Fenced]) -
             }
         }
         seen.push((&keys.name, names.clone()));
-        services.extend(url.map(|url| LockService {
+        services.extend(url.map(|url| LockServiceConfig {
             name: keys.name.clone(),
             url,
             names,
@@ -124,7 +128,7 @@ pub(super) fn check(reader: &mut Reader, all: &[LockKeys], fences: &[&Fenced]) -
     services
 }
 
-impl LockKeys {
+impl LockServiceKeys {
     fn names(&self) -> Result<LockNames, String> {
         let plain = self.url.as_ref().map(|url| url.plain_name(&self.lock));
         let mut names = LockNames::parse(&self.resource, plain.unwrap_or(&self.lock))?;
@@ -137,7 +141,7 @@ impl LockKeys {
     }
 
     /// The service with its password. `None` if there is none, or if a problem was reported.
-    fn url(&self, reader: &mut Reader) -> Option<ServiceUrl> {
+    fn url(&self, reader: &mut ConfigReader) -> Option<ServiceUrl> {
         let places = &self.places;
         let Some(mut url) = self.url.clone() else {
             self.check_without_url(reader);
@@ -153,7 +157,7 @@ impl LockKeys {
         Some(url)
     }
 
-    fn warn_of_other_syntax(&self, reader: &mut Reader) {
+    fn warn_of_other_syntax(&self, reader: &mut ConfigReader) {
         for (key, text) in [("lock", &self.lock), ("resource", &self.resource)] {
             let warning = if text.replace("{*", "{").contains('*') {
                 "* is fixed text here; write {name} for a part that varies"
@@ -167,7 +171,7 @@ impl LockKeys {
     }
 
     /// Refuses keys that promise what only a service can give.
-    fn check_without_url(&self, reader: &mut Reader) {
+    fn check_without_url(&self, reader: &mut ConfigReader) {
         let places = &self.places;
         for (key, is_set) in [
             ("watch", self.watch && places.has("watch")),
@@ -185,13 +189,13 @@ impl LockKeys {
     /// How the rules write the tokens of these resources.
     fn format(
         &self,
-        reader: &mut Reader,
+        reader: &mut ConfigReader,
         names: &LockNames,
-        fences: &[&Fenced],
+        fences: &[&FenceSummary],
         has_all_fences: bool,
     ) -> Option<TokenFormat> {
         let places = &self.places;
-        let is_guarded = |fence: &&Fenced| fence.shape.overlaps(&names.shape, false);
+        let is_guarded = |fence: &&FenceSummary| fence.shape.overlaps(&names.shape, false);
         let guarded: Vec<_> = fences.iter().copied().filter(is_guarded).collect();
         let Some(format) = guarded.first().map(|fence| fence.format) else {
             if !has_all_fences {

@@ -9,41 +9,42 @@
 //! reads the files that a configuration names, but it never opens a socket or a store.
 
 mod access;
-mod across;
 mod action;
-mod added;
+mod added_settings;
 mod client;
-mod common;
-mod cover;
 mod credentials;
+mod diagnostics;
 mod dialects;
 mod expand;
 mod exposure;
-mod expressions;
 mod failover;
-mod findings;
 mod hint;
 mod job;
 mod key;
 mod kinds;
 mod listener;
 mod locks;
+mod missing_proof;
 mod observing;
 mod own_password;
 mod paths;
 mod problem;
 mod process;
+mod proof_coverage;
 mod proxy;
 mod published;
 mod reader;
+mod regex_cache;
+mod reload_keys;
 mod role;
 mod rule;
+mod rule_conflicts;
 mod secret;
 mod secret_text;
 mod sentinels;
-mod session_keys;
-mod several;
+mod server_urls;
 mod shape;
+mod shared_values;
 mod split_paths;
 mod store;
 mod store_folder;
@@ -51,7 +52,6 @@ mod syntax;
 mod tls;
 mod tree;
 mod trusted_proxies;
-mod unasked;
 mod units;
 mod url;
 mod url_error;
@@ -66,65 +66,69 @@ use std::time::Duration;
 
 use serde_json::Value as Json;
 
-pub(crate) use self::action::{ActionOrPass, warn_of_hidden};
-pub(crate) use self::client::{Client, Comparison};
-pub(crate) use self::common::Common;
-pub(crate) use self::cover::Cover;
-pub use self::credentials::{Credentials, EXCLUDED_CLIENT, SecretFiles};
+pub(crate) use self::action::{ActionOrPass, warn_of_hidden_rules};
+pub(crate) use self::client::{AllowedClient, LoginMatch};
+pub use self::credentials::{EXCLUDED_CLIENT, SecretFiles, UpstreamCredentials};
 pub(crate) use self::job::{JobFile, read_env_file};
-pub use self::key::{Kind, Scalar, Section};
-pub use self::kinds::{AnyNumber, Choice, Either, List, OneOrMore, Optional, Pairs, Placed, WithPlace, Word};
-pub use self::listener::{
-    Configured, Listener, ListenerKeys, ProtocolEntry, Upstream, UpstreamKeys, settle_after,
+pub use self::key::{ConfigSection, ScalarKind, ValueKind};
+pub use self::kinds::{
+    AnyNumber, Choice, Either, List, OneOrMore, Optional, Pairs, PlacedValue, WithPlace, WordEnum,
 };
-pub use self::locks::LockService;
-pub(crate) use self::observing::RuleList;
+pub use self::listener::{
+    CheckedListener, ListenerConfig, ListenerKeys, ProtocolEntry, UpstreamConfig, UpstreamKeys, settle_after,
+};
+pub use self::locks::LockServiceConfig;
+pub(crate) use self::observing::ListOfRules;
 pub(crate) use self::own_password::OwnPassword;
-pub use self::problem::{At, Problem, Problems};
-pub use self::process::{Admin, Log, LogFormat};
+pub use self::problem::{ConfigError, ConfigProblem, FilePosition};
+pub use self::process::{AdminConfig, LogConfig, LogFormat};
+pub(crate) use self::proof_coverage::ProofCoverage;
 pub use self::proxy::{Tlv, accept_proxy};
 pub use self::published::{example, json_schema, reference, wrapped};
-pub use self::reader::{Item, Map, Places, Reader};
+pub use self::reader::{ConfigItem, ConfigReader, KeyMap, KeyPlaces};
+pub(crate) use self::reload_keys::ReloadKeys;
 pub(crate) use self::role::{CommandWord, WebIdentityKeys};
 pub use self::rule::{
-    AllowKeys, FormatKeys, ReadRule, TermKeys, TokenExpression, UnmatchedKeys, build_rules, fences_of,
+    AllowKeys, CommonRuleKeys, FormatKeys, ParsedRule, TokenExpression, UnmatchedKeys, build_rules, fences_of,
 };
-pub(crate) use self::rule::{Drain, build_rules_with};
+pub(crate) use self::rule::{DrainDelays, build_rules_with};
 pub(crate) use self::secret::RandomFile;
 pub use self::secret::{in_file, read_secret};
 pub(crate) use self::sentinels::{SentinelAccess, SentinelKeys};
-pub(crate) use self::session_keys::SessionKeys;
-pub(crate) use self::several::{DatabaseUrl, RedisUrl, Several};
-pub use self::shape::{Form, Key, Shape};
-pub use self::store::{EtcdStore, EtcdTls, EtcdUser, Password, Store};
+pub(crate) use self::server_urls::{DatabaseUrl, RedisUrl, ServerList};
+pub use self::shape::{KeyDefinition, ScalarForm, ValueShape};
+pub(crate) use self::shared_values::SharedValues;
+pub use self::store::{EtcdLedgerConfig, EtcdTls, EtcdUser, LedgerConfig, PasswordSource};
 pub use self::tls::Alpn;
-pub use self::url::{HttpUrl, Target, TcpUrl, Url};
+pub use self::url::{HttpUrl, TcpUrl, UpstreamTarget, UpstreamUrl};
 pub use self::values::{Count, File, Flag, HeadSize, Name, Positive, Text, True, some_duration, whole};
 pub(crate) use self::warnings::{Lint, Linted, nearest, warn_of_shadows, warning_about_resource};
 
-pub(crate) use self::paths::file_named;
+pub(crate) use self::paths::resolve_file_path;
 pub(crate) use self::store_folder::missed_marks;
 pub(crate) use self::units::means_the_same;
-pub(crate) use self::version::Behaviour;
+pub(crate) use self::version::VersionBehaviour;
 
-use self::added::AddedSettings;
-use self::hint::Protocols;
+use self::added_settings::AddedSettings;
+use self::hint::KnownProtocols;
 pub(crate) use self::kinds::MaybeEmpty;
 use self::process::ProcessKeys;
 pub(crate) use self::shape::ANY_NAME;
 pub(crate) use self::values::BodySize;
-use crate::base::encoding::Encoding;
-use crate::decide::rules::Fenced;
+use crate::base::encoding::TextEncoding;
+use crate::decide::rules::FenceSummary;
+#[doc(hidden)]
+pub use crate::released::names::config::*;
 
 /// A whole configuration, checked. `S` is what a protocol makes of a listener's own keys.
 #[derive(Debug)]
 pub struct Config<S> {
     /// Where marks are durable.
-    pub store: Store,
+    pub store: LedgerConfig,
     /// The admin address.
-    pub admin: Admin,
+    pub admin: AdminConfig,
     /// How the log is written.
-    pub log: Log,
+    pub log: LogConfig,
     /// Whether the configuration is read again by itself when the file changes.
     pub reload_on_change: bool,
     /// How long a stop still takes connections, so that a load balancer can notice it.
@@ -132,9 +136,9 @@ pub struct Config<S> {
     /// How long a stop waits after that for writes that are in flight or in doubt.
     pub shutdown_timeout: Duration,
     /// The lock services that the gate watches and asks: the entries of `locks` that have a `url`.
-    pub locks: Vec<LockService>,
+    pub locks: Vec<LockServiceConfig>,
     /// At least one.
-    pub listeners: Vec<Configured<S>>,
+    pub listeners: Vec<CheckedListener<S>>,
     /// Each value with its path, as `listeners[0].bind`. Defaults are filled in, and secrets are left out. It is for
     /// display, and for finding the keys that a reload changes.
     pub shown: Vec<(String, Json)>,
@@ -149,7 +153,7 @@ impl<S> Config<S> {
     }
 
     /// What its `version` means.
-    pub(crate) fn behaviour(&self) -> Behaviour {
+    pub(crate) fn behaviour(&self) -> VersionBehaviour {
         let first = self.listeners.first();
         first.map(|one| one.listener.behaviour).unwrap_or_default()
     }
@@ -170,7 +174,7 @@ impl<S> Config<S> {
     }
 
     /// The fences of all rules, whatever protocol they are for.
-    pub fn fences(&self) -> impl Iterator<Item = Fenced> {
+    pub fn fences(&self) -> impl Iterator<Item = FenceSummary> {
         let fences = self.listeners.iter().flat_map(|one| &one.fences);
         fences.map(|(_, fence)| fence.clone())
     }
@@ -182,35 +186,35 @@ impl<S> Config<S> {
     }
 
     /// Gives each listener the keys that a reload compares. `shown` is [`Config::as_json`].
-    pub(crate) fn set_session_keys(&self, shown: &Json) {
+    pub(crate) fn set_reload_keys(&self, shown: &Json) {
         for (index, one) in self.listeners.iter().enumerate() {
-            let keys = &one.listener.session_keys;
-            keys.get_or_init(|| SessionKeys::of(&shown["listeners"][index]));
+            let keys = &one.listener.reload_keys;
+            keys.get_or_init(|| ReloadKeys::of(&shown["listeners"][index]));
         }
     }
 }
 
-fn settle_after_max<S>(listeners: &[Configured<S>]) -> Duration {
+fn settle_after_max<S>(listeners: &[CheckedListener<S>]) -> Duration {
     let all = listeners.iter().map(|one| one.listener.upstream.settle_after);
     all.max().unwrap_or_default()
 }
 
 /// A checked configuration with its warnings, or all its problems.
-pub type Loaded<S> = Result<(Config<S>, Vec<Problem>), Problems>;
+pub type LoadResult<S> = Result<(Config<S>, Vec<ConfigProblem>), ConfigError>;
 
 /// Reads and checks a configuration file.
 ///
 /// # Errors
 /// All problems of the file.
-pub fn load<S>(path: &Path, protocols: &[&ProtocolEntry<S>]) -> Loaded<S> {
-    load_with(Reader::default(), path, protocols)
+pub fn load<S>(path: &Path, protocols: &[&ProtocolEntry<S>]) -> LoadResult<S> {
+    load_with(ConfigReader::default(), path, protocols)
 }
 
 /// The same for a program that opens neither the configured store nor the log, and so needn't find them.
-pub(crate) fn load_for_client<S>(path: &Path, protocols: &[&ProtocolEntry<S>]) -> Loaded<S> {
-    let reader = Reader {
+pub(crate) fn load_for_client<S>(path: &Path, protocols: &[&ProtocolEntry<S>]) -> LoadResult<S> {
+    let reader = ConfigReader {
         is_for_client: true,
-        ..Reader::default()
+        ..ConfigReader::default()
     };
     load_with(reader, path, protocols)
 }
@@ -219,20 +223,20 @@ pub(crate) fn load_for_client<S>(path: &Path, protocols: &[&ProtocolEntry<S>]) -
 pub(crate) fn variables_of_admin_bind(path: &Path) -> Vec<String> {
     // A pipe can't be read a second time.
     let text = path.is_file().then(|| read_file(path).ok()).flatten();
-    let root = text.and_then(|text| tree::read(&text, &mut findings::Errors::default()));
+    let root = text.and_then(|text| tree::read(&text, &mut diagnostics::ErrorDiagnostics::default()));
     root.map_or_else(Vec::new, |root| expand::variables_at(&root, &["admin", "bind"]))
 }
 
 /// The values of a text as they are written, with aliases resolved. `None` if it is no YAML.
 pub(crate) fn as_written(text: &str) -> Option<Json> {
-    Some(tree::read(text, &mut findings::Errors::default())?.as_json())
+    Some(tree::read(text, &mut diagnostics::ErrorDiagnostics::default())?.as_json())
 }
 
-fn load_with<S>(reader: Reader, path: &Path, protocols: &[&ProtocolEntry<S>]) -> Loaded<S> {
+fn load_with<S>(reader: ConfigReader, path: &Path, protocols: &[&ProtocolEntry<S>]) -> LoadResult<S> {
     let file = path.display().to_string();
     match read_file(path) {
         Ok(text) => parse_with(reader, &file, &text, &|name| std::env::var(name).ok(), protocols),
-        Err((at, message)) => Err(Problems(vec![Problem { file, at, message }])),
+        Err((at, message)) => Err(ConfigError(vec![ConfigProblem { file, at, message }])),
     }
 }
 
@@ -245,25 +249,25 @@ pub fn parse<S>(
     text: &str,
     environment: &dyn Fn(&str) -> Option<String>,
     protocols: &[&ProtocolEntry<S>],
-) -> Loaded<S> {
-    parse_with(Reader::default(), file, text, environment, protocols)
+) -> LoadResult<S> {
+    parse_with(ConfigReader::default(), file, text, environment, protocols)
 }
 
 fn parse_with<S>(
-    mut reader: Reader,
+    mut reader: ConfigReader,
     file: &str,
     text: &str,
     environment: &dyn Fn(&str) -> Option<String>,
     protocols: &[&ProtocolEntry<S>],
-) -> Loaded<S> {
-    reader.protocols = Protocols {
+) -> LoadResult<S> {
+    reader.protocols = KnownProtocols {
         all: protocols.iter().map(|one| (one.word, one.keys)).collect(),
-        present: None,
+        current: None,
     };
     reader.file = file.into();
     reader.home = environment("HOME").map(Into::into);
     let config = tree::read(text, &mut reader.problems).and_then(|mut root| {
-        if let Some(at) = job::sign_of_job(&root) {
+        if let Some(at) = job::job_key_position(&root) {
             let message = "this is a job's file, which `fencegate hold -f` and `fencegate verify -f` read; \
                            here the configuration of a gate is needed";
             reader.problem(at, message);
@@ -275,22 +279,22 @@ fn parse_with<S>(
     match config {
         Some(config) if reader.problems.is_empty() => {
             let warnings = reader.warnings.in_order(file, "warnings");
-            let texts: Arc<[String]> = warnings.iter().map(Problem::to_string).collect();
+            let texts: Arc<[String]> = warnings.iter().map(ConfigProblem::to_string).collect();
             for one in &config.listeners {
                 one.listener.all_warnings.get_or_init(|| Arc::clone(&texts));
             }
             Ok((config, warnings))
         }
-        _ => Err(Problems(reader.problems.in_order(file, "problems"))),
+        _ => Err(ConfigError(reader.problems.in_order(file, "problems"))),
     }
 }
 
 fn read_root<S>(
-    reader: &mut Reader,
-    root: &tree::Node,
+    reader: &mut ConfigReader,
+    root: &tree::YamlNode,
     protocols: &[&ProtocolEntry<S>],
 ) -> Option<Config<S>> {
-    let item = Item::new(root, root.at, String::new());
+    let item = ConfigItem::new(root, root.at, String::new());
     let map = reader.open(&item, ProcessKeys::WHAT, root_keys())?;
     let keys = ProcessKeys::read_keys(reader, &map);
     let admin = keys.as_ref().map(|keys| keys.admin.bind);
@@ -303,7 +307,7 @@ fn read_root<S>(
         .map_or(usize::MAX, |keys| keys.max_buffered_body_bytes);
     let listeners = listener::read(reader, &map, protocols, admin);
     let (keys, listeners) = (keys?, listeners?);
-    unasked::check(reader, &listeners);
+    missing_proof::check(reader, &listeners);
     exposure::check(reader, &listeners);
     failover::check(reader, &keys.store, &listeners);
     let shutdown_timeout = keys.shutdown_timeout(reader, settle_after_max(&listeners));
@@ -326,12 +330,12 @@ fn read_root<S>(
 }
 
 /// The keys at the top.
-fn root_keys() -> Vec<Key> {
+fn root_keys() -> Vec<KeyDefinition> {
     let mut keys = ProcessKeys::keys();
-    keys.push(Key {
+    keys.push(KeyDefinition {
         name: "listeners",
         text: "The listeners. Each one takes requests on one address, for one store.".to_owned(),
-        shape: Shape::Listeners,
+        shape: ValueShape::Listeners,
         default: None,
         required: true,
         example: None,
@@ -339,15 +343,15 @@ fn root_keys() -> Vec<Key> {
     keys
 }
 
-fn read_file(path: &Path) -> Result<String, (Option<At>, String)> {
+fn read_file(path: &Path) -> Result<String, (Option<FilePosition>, String)> {
     read_text(path, "the configuration")
 }
 
 /// A problem calls the file `what`.
-fn read_text(path: &Path, what: &str) -> Result<String, (Option<At>, String)> {
+fn read_text(path: &Path, what: &str) -> Result<String, (Option<FilePosition>, String)> {
     let bytes = secret::read_bounded(path, &what, FILE_BYTES_MAX);
     let bytes = bytes.map_err(|message| (None, message))?;
-    let encoding = Encoding::of(&bytes);
+    let encoding = TextEncoding::of(&bytes);
     encoding.decode(&bytes).map_err(|before| {
         let message = format!("{what} is not {} here; save it as UTF-8", encoding.name());
         (Some(tree::end_of(&before)), message)

@@ -1,11 +1,11 @@
 //! The key `mode` of a listener. It is read beside the protocol's own keys, whose public types can't grow.
 
-use super::key::{Kind, Section};
+use super::key::{ConfigSection, ValueKind};
 use super::kinds::{Choice, List, MaybeEmpty};
-use super::reader::{Item, Map, Places, Reader};
-use super::shape::{Key, Shape};
-use super::tree::Value;
-use crate::decide::rules::{Action, AnyRule, Mode, Policy};
+use super::reader::{ConfigItem, ConfigReader, KeyMap, KeyPlaces};
+use super::shape::{KeyDefinition, ValueShape};
+use super::tree::YamlValue;
+use crate::decide::rules::{AnyRule, RuleAction, RuleMode, UnmatchedPolicy};
 use crate::section;
 
 section! {
@@ -13,24 +13,24 @@ section! {
     struct ModeKeys = "a listener" {
         /// With observe, the listener forwards the requests that enforce would refuse, and `fencegate traffic` shows them.
         /// All its rules observe then. Logins, read_only, the listener's allow and destinations still apply.
-        mode: Choice<Mode> = "enforce",
+        mode: Choice<RuleMode> = "enforce",
     }
 }
 
 /// The rules of a listener. One that only observes needs none yet, so its list may be empty.
 #[derive(Debug)]
-pub struct RuleList<K>(K);
+pub struct ListOfRules<K>(K);
 
-impl<K: Kind> Kind for RuleList<K> {
+impl<K: ValueKind> ValueKind for ListOfRules<K> {
     type Value = Vec<K::Value>;
 
-    fn shape() -> Shape {
+    fn shape() -> ValueShape {
         List::<K>::shape()
     }
 
-    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<Self::Value> {
+    fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<Self::Value> {
         match item.node.value {
-            Value::Nothing if reader.added.only_observes => Some(Vec::new()),
+            YamlValue::Nothing if reader.added.only_observes => Some(Vec::new()),
             _ if reader.added.only_observes => MaybeEmpty::<K>::read(reader, item),
             _ => List::<K>::read(reader, item),
         }
@@ -42,7 +42,7 @@ impl<K: Kind> Kind for RuleList<K> {
 }
 
 /// The keys for a listener of this protocol. Another program's protocol may use the name itself.
-pub(super) fn keys(protocol: &str) -> Vec<Key> {
+pub(super) fn keys(protocol: &str) -> Vec<KeyDefinition> {
     match protocol {
         "http" | "redis" | "postgres" | "mysql" | "tcp" => ModeKeys::keys(),
         _ => Vec::new(),
@@ -50,32 +50,32 @@ pub(super) fn keys(protocol: &str) -> Vec<Key> {
 }
 
 /// Reads the key, before the protocol reads its own.
-pub(super) fn read(reader: &mut Reader, map: &Map<'_>) {
+pub(super) fn read(reader: &mut ConfigReader, map: &KeyMap<'_>) {
     if !keys(reader.protocol()).is_empty() {
         let mode = ModeKeys::read_keys(reader, map).map(|keys| keys.mode);
-        reader.added.only_observes = mode == Some(Mode::Observe);
+        reader.added.only_observes = mode == Some(RuleMode::Observe);
     }
 }
 
 /// The mode of a rule whose own key has this `mode`. At a listener that only observes, each rule does.
-pub(super) fn mode_of_rule(reader: &mut Reader, rule: &Places, mode: Mode) -> Mode {
+pub(super) fn mode_of_rule(reader: &mut ConfigReader, rule: &KeyPlaces, mode: RuleMode) -> RuleMode {
     if !reader.added.only_observes {
         return mode;
     }
-    if rule.has("mode") && mode == Mode::Enforce {
+    if rule.has("mode") && mode == RuleMode::Enforce {
         let message = "the listener has mode: observe, so no rule can enforce; remove this key, or let the listener \
              enforce and give mode: observe to its other rules";
         reader.problem_at_value(rule, "mode", message);
     }
-    reader.imply(rule, "mode", Mode::Observe.as_str());
-    Mode::Observe
+    reader.imply(rule, "mode", RuleMode::Observe.as_str());
+    RuleMode::Observe
 }
 
 /// Refuses a secret of the gate at a listener that only observes. `upstream` is the map of its store.
-pub(super) fn refuse_lending(
-    reader: &mut Reader,
-    listener: &Places,
-    upstream: &Places,
+pub(super) fn refuse_gate_credentials(
+    reader: &mut ConfigReader,
+    listener: &KeyPlaces,
+    upstream: &KeyPlaces,
     has_certificate: bool,
 ) {
     let lent = upstream.first_of(&["credentials", "referer_file"]);
@@ -89,14 +89,14 @@ pub(super) fn refuse_lending(
     reader.problem_at_value(listener, "mode", &message);
 }
 
-impl Reader {
+impl ConfigReader {
     /// Warns of what a listener still refuses, if it enforces and none of its fences do. `always` is what the protocol
     /// refuses whatever the rules are.
     pub(crate) fn warn_of_observing_rules<R: AnyRule>(
         &mut self,
-        listener: &Places,
+        listener: &KeyPlaces,
         rules: &[R],
-        unmatched: &[(&str, Policy)],
+        unmatched: &[(&str, UnmatchedPolicy)],
         always: Option<&str>,
     ) {
         let mut fencing = rules
@@ -104,14 +104,16 @@ impl Reader {
             .filter(|rule| rule.fences().next().is_some())
             .peekable();
         let has_fences = fencing.peek().is_some();
-        if self.added.only_observes || !has_fences || fencing.any(|rule| rule.mode == Mode::Enforce) {
+        if self.added.only_observes || !has_fences || fencing.any(|rule| rule.mode == RuleMode::Enforce) {
             return;
         }
-        let denied = unmatched.iter().filter(|(_, policy)| *policy == Policy::Deny);
+        let denied = unmatched
+            .iter()
+            .filter(|(_, policy)| *policy == UnmatchedPolicy::Deny);
         let mut refused: Vec<String> = denied
             .map(|(requests, _)| format!("{requests} that no rule matches"))
             .collect();
-        let denies = |rule: &&R| rule.action == Action::Deny && rule.mode == Mode::Enforce;
+        let denies = |rule: &&R| rule.action == RuleAction::Deny && rule.mode == RuleMode::Enforce;
         refused.extend(
             rules
                 .iter()

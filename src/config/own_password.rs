@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::secret_text::line_in;
 use crate::base::Secret;
-use crate::net::{FromFiles, Watched};
+use crate::net::{FromFiles, WatchedFiles};
 
 /// Its clones follow the same file.
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ impl RefUnwindSafe for OwnPassword {}
 
 impl OwnPassword {
     /// `first` is what the file under this key has held at its first reading.
-    pub(super) fn following(key: &'static str, path: &Path, first: Secret) -> OwnPassword {
+    pub(super) fn watching(key: &'static str, path: &Path, first: Secret) -> OwnPassword {
         let watch = || {
             FromFiles::new([(key, Some(path.into()))], move |files| {
                 Ok((line_in(files, key)?, None))
@@ -43,7 +43,7 @@ impl OwnPassword {
     }
 
     /// The file, for the task that reads it again.
-    pub(crate) fn watched(&self) -> Option<Arc<dyn Watched>> {
+    pub(crate) fn watched(&self) -> Option<Arc<dyn WatchedFiles>> {
         match self {
             OwnPassword::Watched(file) => Some(Arc::clone(file) as _),
             OwnPassword::Fixed(_) => None,

@@ -4,7 +4,7 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-use super::reader::{Item, Reader};
+use super::reader::{ConfigItem, ConfigReader};
 use crate::base::home;
 
 /// The file that a path means. A file that exists under the written name keeps that name, because version
@@ -12,7 +12,7 @@ use crate::base::home;
 ///
 /// # Errors
 /// The home folder is not known.
-pub(crate) fn file_named(path: PathBuf, home: Option<&OsStr>) -> Result<PathBuf, String> {
+pub(crate) fn resolve_file_path(path: PathBuf, home: Option<&OsStr>) -> Result<PathBuf, String> {
     // `~name` alone would be a home folder, which is no file.
     let is_plain_name = path.components().count() == 1;
     match home::expand(&path, home) {
@@ -21,15 +21,15 @@ pub(crate) fn file_named(path: PathBuf, home: Option<&OsStr>) -> Result<PathBuf,
     }
 }
 
-impl Reader {
+impl ConfigReader {
     /// Reads the path behind a key.
-    pub(super) fn file(&mut self, item: &Item<'_>, written: PathBuf) -> Result<PathBuf, String> {
-        let path = match file_named(written.clone(), self.home.as_deref()) {
+    pub(super) fn file(&mut self, item: &ConfigItem<'_>, written: PathBuf) -> Result<PathBuf, String> {
+        let path = match resolve_file_path(written.clone(), self.home.as_deref()) {
             Err(_) if self.is_for_client => return Ok(written),
             path => path?,
         };
         if path != written {
-            self.respell(item, path.display().to_string());
+            self.set_canonical_spelling(item, path.display().to_string());
         } else if let Some(warning) = warning_about(&path) {
             self.warn(item.node.at, format!("{}: {warning}", item.path));
         }
@@ -44,7 +44,7 @@ pub(super) fn warning_about(path: &Path) -> Option<String> {
     let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let after_dollar = text.split_once('$').map_or("", |(_, after)| after);
     let name = after_dollar.split(|c| !is_name(c)).next().unwrap_or_default();
-    let cure = if text.contains('/') && home::expand(path, None).is_some() {
+    let hint = if text.contains('/') && home::expand(path, None).is_some() {
         "that file exists, so the home folder is not used; move the file there, or write its whole path"
             .into()
     } else if let Some(bare) = text
@@ -66,5 +66,5 @@ pub(super) fn warning_about(path: &Path) -> Option<String> {
     } else {
         return None;
     };
-    Some(format!("{text:?} means {}: {cure}", whole.display()))
+    Some(format!("{text:?} means {}: {hint}", whole.display()))
 }

@@ -4,14 +4,14 @@ use std::fmt;
 
 /// A place in a file. The first line is 1, and the first character is in column 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct At {
+pub struct FilePosition {
     /// The line.
     pub line: usize,
     /// The column.
     pub column: usize,
 }
 
-impl fmt::Display for At {
+impl fmt::Display for FilePosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.line, self.column)
     }
@@ -19,16 +19,16 @@ impl fmt::Display for At {
 
 /// One thing that is wrong, or that is worth a warning.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Problem {
+pub struct ConfigProblem {
     /// The file, as the user named it.
     pub file: String,
     /// The place. `None` if the file could not be read at all.
-    pub at: Option<At>,
+    pub at: Option<FilePosition>,
     /// What is wrong, and what would be right.
     pub message: String,
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for ConfigProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.at {
             Some(at) => write!(f, "{}:{at}: {}", self.file, self.message),
@@ -39,11 +39,11 @@ impl fmt::Display for Problem {
 
 /// All that is wrong with a configuration, in the order of the file. Never empty.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub struct Problems(pub Vec<Problem>);
+pub struct ConfigError(pub Vec<ConfigProblem>);
 
-impl fmt::Display for Problems {
+impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let lines: Vec<String> = self.0.iter().map(Problem::to_string).collect();
+        let lines: Vec<String> = self.0.iter().map(ConfigProblem::to_string).collect();
         f.write_str(&lines.join("\n"))
     }
 }

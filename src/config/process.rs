@@ -7,20 +7,20 @@ use std::time::Duration;
 use tracing::level_filters::LevelFilter;
 
 use super::kinds::{Choice, List, Optional};
-use super::locks::LockKeys;
-use super::reader::Reader;
+use super::locks::LockServiceKeys;
+use super::reader::ConfigReader;
 use super::secret;
 use super::store::StoreKeys;
 use super::tls::ServerTlsKeys;
 use super::values::{Bind, Count, File, Flag, MemorySize, Span, show_duration};
-use super::version::Version;
+use super::version::ConfigVersion;
 use crate::base::Secret;
 use crate::net::ServerTls;
 use crate::{section, words};
 
 /// The admin address.
 #[derive(Clone, Debug)]
-pub struct Admin {
+pub struct AdminConfig {
     /// A loopback address, unless clients must show a token or a certificate.
     pub bind: SocketAddr,
     /// TLS towards its clients.
@@ -36,13 +36,13 @@ section! {
         /// its answer, and a gate with its marks in etcd is killed if it is paused past its lease. Clients of
         /// Redis and MySQL see an outage as a lost connection, a stop waits for the sessions of holders, and with
         /// active: all, SQL work that names no resource goes on without etcd.
-        version: Version => "2",
+        version: ConfigVersion => "2",
         /// Where fencegate keeps its marks. A mark is the highest token that was seen for a resource.
         store: StoreKeys = "{}",
         /// The address for operators: health, readiness, metrics and the fences.
         admin: AdminKeys = "{}",
         /// What the log looks like, and where it goes.
-        log: Log = "{}",
+        log: LogConfig = "{}",
         /// If true, fencegate reads the configuration again as soon as the file changes. On SIGHUP, and when
         /// you run `fencegate reload`, it always does so.
         reload_on_change: Flag = "false",
@@ -66,13 +66,13 @@ section! {
         max_buffered_body_bytes: MemorySize = "256MiB",
         /// Which lock guards which resource. A token that names its lock only counts for that lock's resources.
         /// With a url, fencegate also watches and asks the lock service.
-        locks: Optional<List<LockKeys>>,
+        locks: Optional<List<LockServiceKeys>>,
     }
 }
 
 section! {
     /// The admin address.
-    pub struct AdminKeys = "admin" => Admin {
+    pub struct AdminKeys = "admin" => AdminConfig {
         /// The IP address and port to listen on. It must be a loopback address or localhost, unless you set
         /// token_file, or client_ca_file under tls. :PORT is all IPv4 addresses.
         bind: Bind = "127.0.0.1:9901",
@@ -88,7 +88,7 @@ section! {
 
 section! {
     /// How the log is written.
-    pub struct Log = "log" {
+    pub struct LogConfig = "log" {
         /// text is for people. json writes one JSON object per line.
         format: Choice<LogFormat> = "text",
         /// The lowest level that is written: with warn, the log has warnings and errors.
@@ -121,7 +121,7 @@ words! {
 const HTTP_1: &[&[u8]] = &[b"http/1.1"];
 
 impl AdminKeys {
-    fn check(self, reader: &mut Reader) -> Option<Admin> {
+    fn check(self, reader: &mut ConfigReader) -> Option<AdminConfig> {
         let token = match &self.token_file {
             Some(path) => Some(secret::in_file(reader, &self.places, "token_file", path)?),
             None => None,
@@ -141,7 +141,7 @@ impl AdminKeys {
             }
         }
         reader.added.has_open_reads = self.open_reads;
-        Some(Admin {
+        Some(AdminConfig {
             bind: self.bind,
             tls,
             token,
@@ -150,7 +150,7 @@ impl AdminKeys {
 
     /// On an address that others can reach, clients must prove who they are. TLS alone only proves it for the
     /// server.
-    fn check_access(&self, reader: &mut Reader) {
+    fn check_access(&self, reader: &mut ConfigReader) {
         let (at, bind) = (self.places.value("bind"), self.bind);
         let without = match &self.tls {
             None if self.token_file.is_some() => {
@@ -176,7 +176,7 @@ const SHUTDOWN_MARGIN: Duration = Duration::from_secs(15);
 
 impl ProcessKeys {
     /// How long a stop may take. `settle_after` is how long a lost write may still take effect.
-    pub(super) fn shutdown_timeout(&self, reader: &mut Reader, settle_after: Duration) -> Duration {
+    pub(super) fn shutdown_timeout(&self, reader: &mut ConfigReader, settle_after: Duration) -> Duration {
         let Some(shutdown_timeout) = self.shutdown_timeout else {
             let shutdown_timeout = settle_after.saturating_add(SHUTDOWN_MARGIN);
             reader.imply(&self.places, "shutdown_timeout", show_duration(shutdown_timeout));

@@ -3,9 +3,9 @@
 use ipnet::IpNet;
 
 use super::kinds::{List, Optional};
-use super::reader::{Places, Reader};
+use super::reader::{ConfigReader, KeyPlaces};
 use super::rule::Network;
-use super::shape::Form;
+use super::shape::ScalarForm;
 use super::trusted_proxies::TrustedProxies;
 use super::values::{Flag, whole};
 use crate::{scalars, section};
@@ -23,7 +23,7 @@ section! {
 }
 
 impl ProxyKeys {
-    pub(super) fn into_proxies(self, reader: &mut Reader) -> TrustedProxies {
+    pub(super) fn into_proxies(self, reader: &mut ConfigReader) -> TrustedProxies {
         let networks = self.trusted_proxies.unwrap_or_default();
         let send_header = self.accept_proxy == Some(true);
         if send_header && !self.places.has("trusted_proxies") {
@@ -48,11 +48,16 @@ impl ProxyKeys {
 
 scalars! {
     /// The kind of a TLV of a PROXY header.
-    Tlv(u8): "the kind of a TLV", "kinds of TLVs", Form::Number(1, 255, "0x[0-9a-fA-F]{1,2}|[0-9]+"), tlv;
+    Tlv(u8): "the kind of a TLV", "kinds of TLVs", ScalarForm::Number(1, 255, "0x[0-9a-fA-F]{1,2}|[0-9]+"), tlv;
 }
 
 /// Whether each connection begins with a PROXY header. `written` is the key `accept_proxy` of `places`.
-pub fn accept_proxy(reader: &mut Reader, places: &Places, written: Option<bool>, reads_tlvs: bool) -> bool {
+pub fn accept_proxy(
+    reader: &mut ConfigReader,
+    places: &KeyPlaces,
+    written: Option<bool>,
+    reads_tlvs: bool,
+) -> bool {
     match written {
         None => {
             reader.imply(places, "accept_proxy", reads_tlvs);

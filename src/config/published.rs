@@ -12,7 +12,7 @@ use serde_json::{Map, Value as Json, json};
 pub use self::reference::reference;
 use super::listener::{ProtocolEntry, keys_of};
 use super::root_keys;
-use super::shape::{ANY_NAME, Form, Key, Shape, below};
+use super::shape::{ANY_NAME, KeyDefinition, ScalarForm, ValueShape, nested_section};
 use super::values::synonyms;
 
 // ---- the schema
@@ -33,8 +33,8 @@ pub fn json_schema<S>(protocols: &[&ProtocolEntry<S>]) -> String {
     serde_json::to_string_pretty(&whole).expect("strings and numbers are always JSON") + "\n"
 }
 
-fn section(keys: &[Key]) -> Json {
-    if let [key @ Key { name: ANY_NAME, .. }] = keys {
+fn section(keys: &[KeyDefinition]) -> Json {
+    if let [key @ KeyDefinition { name: ANY_NAME, .. }] = keys {
         return json!({ "type": "object", "additionalProperties": described(key), "minProperties": 1 });
     }
     let properties: Map<String, Json> = keys.iter().map(|key| (key.name.into(), described(key))).collect();
@@ -47,52 +47,52 @@ fn section(keys: &[Key]) -> Json {
     })
 }
 
-fn described(key: &Key) -> Json {
+fn described(key: &KeyDefinition) -> Json {
     let mut value = shape(&key.shape);
     value["description"] = key.text.clone().into();
-    // The released `Shape` can't say that a list may be empty.
+    // The released `ValueShape` can't say that a list may be empty.
     if key.name == "safe_methods" {
         value["minItems"] = 0.into();
     }
-    if let (Some(default), None) = (key.default, below(&key.shape)) {
+    if let (Some(default), None) = (key.default, nested_section(&key.shape)) {
         value["default"] = match key.shape {
-            Shape::Scalar(_, _, form) => form.show(default),
+            ValueShape::Scalar(_, _, form) => form.show(default),
             _ => default.into(),
         };
     }
     value
 }
 
-fn shape(of: &Shape) -> Json {
+fn shape(of: &ValueShape) -> Json {
     match of {
-        Shape::Scalar(_, _, form) => scalar(*form),
-        Shape::Words(words) => json!({ "anyOf": [{ "enum": words }, any_case(words)] }),
-        Shape::List(inner) => json!({ "type": "array", "items": shape(inner), "minItems": 1 }),
-        Shape::OneOrMore(inner) => {
-            json!({ "anyOf": [shape(inner), shape(&Shape::List(inner.clone()))] })
+        ValueShape::Scalar(_, _, form) => scalar(*form),
+        ValueShape::Words(words) => json!({ "anyOf": [{ "enum": words }, any_case(words)] }),
+        ValueShape::List(inner) => json!({ "type": "array", "items": shape(inner), "minItems": 1 }),
+        ValueShape::OneOrMore(inner) => {
+            json!({ "anyOf": [shape(inner), shape(&ValueShape::List(inner.clone()))] })
         }
-        Shape::Pairs => {
+        ValueShape::Pairs => {
             let value = json!({ "type": ["string", "number", "boolean"] });
             json!({ "type": "object", "additionalProperties": value, "minProperties": 1 })
         }
-        Shape::Section(_, keys) => section(&keys()),
-        Shape::Either(value, map) => json!({ "anyOf": [shape(value), shape(map)] }),
-        Shape::Listeners => json!({ "type": "array", "minItems": 1 }),
+        ValueShape::Section(_, keys) => section(&keys()),
+        ValueShape::Either(value, map) => json!({ "anyOf": [shape(value), shape(map)] }),
+        ValueShape::Listeners => json!({ "type": "array", "minItems": 1 }),
     }
 }
 
-fn scalar(form: Form) -> Json {
+fn scalar(form: ScalarForm) -> Json {
     match form {
-        Form::Text | Form::Secret => json!({ "type": "string", "minLength": 1 }),
-        Form::Like(pattern) => text(pattern),
-        Form::Number(minimum, maximum, pattern) => {
+        ScalarForm::Text | ScalarForm::Secret => json!({ "type": "string", "minLength": 1 }),
+        ScalarForm::Like(pattern) => text(pattern),
+        ScalarForm::Number(minimum, maximum, pattern) => {
             let mut number = json!({ "type": "integer", "minimum": minimum });
             if maximum < u64::MAX {
                 number["maximum"] = maximum.into();
             }
             json!({ "anyOf": [number, text(pattern)] })
         }
-        Form::OneOf(words) => {
+        ScalarForm::OneOf(words) => {
             let typed = words.iter().map(|word| form.show(word));
             let all: Vec<Json> = typed.chain(words.iter().map(|word| (*word).into())).collect();
             json!({ "anyOf": [{ "enum": all }, any_case(words)] })
@@ -128,7 +128,10 @@ pub fn example<S>(protocols: &[&ProtocolEntry<S>]) -> String {
          # `fencegate check -c FILE` lists all mistakes. `fencegate explain -c FILE PUT /orders/1` says what happens to such a request.\n",
     );
     let keys = root_keys();
-    for key in keys.iter().filter(|key| !matches!(key.shape, Shape::Listeners)) {
+    for key in keys
+        .iter()
+        .filter(|key| !matches!(key.shape, ValueShape::Listeners))
+    {
         write_key(&mut out, key, 0);
     }
     out.push_str("\nlisteners:\n");
@@ -145,7 +148,7 @@ pub fn example<S>(protocols: &[&ProtocolEntry<S>]) -> String {
     out
 }
 
-fn write_key(out: &mut String, key: &Key, indent: usize) {
+fn write_key(out: &mut String, key: &KeyDefinition, indent: usize) {
     let space = " ".repeat(indent);
     out.push('\n');
     for line in wrapped(&key.text, 118 - indent) {
@@ -154,7 +157,7 @@ fn write_key(out: &mut String, key: &Key, indent: usize) {
     let is_open = key.required || key.name == "rules";
     let hash = if is_open { "" } else { "#" };
     match &key.shape {
-        Shape::Section(_, keys) if key.required || indent == 0 => {
+        ValueShape::Section(_, keys) if key.required || indent == 0 => {
             let _ = writeln!(out, "{space}{hash}{}:", key.name);
             keys().iter().for_each(|key| write_key(out, key, indent + 2));
         }
@@ -165,12 +168,12 @@ fn write_key(out: &mut String, key: &Key, indent: usize) {
 }
 
 /// What stands behind a key, in one line.
-fn written(key: &Key) -> String {
+fn written(key: &KeyDefinition) -> String {
     match (key.default, key.example, &key.shape) {
-        (None | Some("{}"), None, Shape::Section(_, keys)) => {
+        (None | Some("{}"), None, ValueShape::Section(_, keys)) => {
             let keys: Vec<String> = keys()
                 .iter()
-                .filter(|key| below(&key.shape).is_none())
+                .filter(|key| nested_section(&key.shape).is_none())
                 .map(|key| format!("{}: {}", key.name, written(key)))
                 .collect();
             format!("{{ {} }}", keys.join(", "))
@@ -181,8 +184,9 @@ fn written(key: &Key) -> String {
 }
 
 /// Quotes a text that YAML would read as something else.
-fn quoted(text: &str, shape: &Shape) -> String {
-    let is_plain = !text.contains([':', '{', '#', '*', '"', '\\']) || !matches!(shape, Shape::Scalar(..));
+fn quoted(text: &str, shape: &ValueShape) -> String {
+    let is_plain =
+        !text.contains([':', '{', '#', '*', '"', '\\']) || !matches!(shape, ValueShape::Scalar(..));
     match is_plain {
         true => text.to_owned(),
         false => format!("{text:?}"),

@@ -9,47 +9,47 @@ use std::time::Duration;
 
 use serde_json::Value as Json;
 
-use super::added::AddedSettings;
-use super::client::Access;
-use super::expressions::Expressions;
-use super::findings::{Errors, Warnings};
-use super::hint::{self, Protocols};
-use super::problem::At;
-use super::shape::Key;
-use super::tree::{Entry, Node, Value};
+use super::added_settings::AddedSettings;
+use super::client::ListenerAccess;
+use super::diagnostics::{ErrorDiagnostics, WarningDiagnostics};
+use super::hint::{self, KnownProtocols};
+use super::problem::FilePosition;
+use super::regex_cache::RegexCache;
+use super::shape::KeyDefinition;
+use super::tree::{YamlEntry, YamlNode, YamlValue};
 use super::url_options::UrlTls;
-use super::version::Behaviour;
-use crate::decide::rules::Guards;
+use super::version::VersionBehaviour;
+use crate::decide::rules::LockMappings;
 
 /// What stands behind a key, or one entry of a list.
 #[derive(Clone, Debug)]
-pub struct Item<'t> {
-    pub(super) node: &'t Node,
+pub struct ConfigItem<'t> {
+    pub(super) node: &'t YamlNode,
     /// Where its key stands.
-    pub(super) at: At,
+    pub(super) at: FilePosition,
     /// Its path, as `listeners[0].bind`.
     pub(super) path: String,
     /// What it must be, for the text of a problem. `None` leaves it to the kind.
     pub(super) what: Option<String>,
 }
 
-impl<'t> Item<'t> {
+impl<'t> ConfigItem<'t> {
     /// What stands behind a key at `at`.
-    pub(super) fn new(node: &'t Node, at: At, path: String) -> Item<'t> {
+    pub(super) fn new(node: &'t YamlNode, at: FilePosition, path: String) -> ConfigItem<'t> {
         let what = None;
-        Item { node, at, path, what }
+        ConfigItem { node, at, path, what }
     }
 
     /// The same item, which a problem says must be `what`.
-    pub(super) fn as_what(&self, what: impl Into<String>) -> Item<'t> {
+    pub(super) fn expecting(&self, what: impl Into<String>) -> ConfigItem<'t> {
         let what = Some(what.into());
-        Item { what, ..self.clone() }
+        ConfigItem { what, ..self.clone() }
     }
 
     /// How many keys it has, if it is a map.
     pub(crate) fn entry_count(&self) -> usize {
         match &self.node.value {
-            Value::Map(entries) => entries.len(),
+            YamlValue::Map(entries) => entries.len(),
             _ => 0,
         }
     }
@@ -65,30 +65,30 @@ pub(super) fn key_path(path: &str, name: &str) -> String {
 
 /// A map whose keys are known.
 #[derive(Debug)]
-pub struct Map<'t> {
-    pub(super) entries: &'t [Entry],
+pub struct KeyMap<'t> {
+    pub(super) entries: &'t [YamlEntry],
     /// Where its keys stand.
-    pub places: Places,
+    pub places: KeyPlaces,
 }
 
-impl Map<'_> {
-    pub(super) fn entry(&self, name: &str) -> Option<&Entry> {
+impl KeyMap<'_> {
+    pub(super) fn entry(&self, name: &str) -> Option<&YamlEntry> {
         self.entries.iter().find(|entry| *entry.key == *name)
     }
 }
 
 /// The places of the keys of a map, for problems that are found after the keys were read.
 #[derive(Clone, Debug)]
-pub struct Places {
+pub struct KeyPlaces {
     path: String,
     what: &'static str,
     /// The place of the map's own key, or of the map itself in a list.
-    pub at: At,
-    keys: Arc<[(Arc<str>, At, At)]>,
+    pub at: FilePosition,
+    keys: Arc<[(Arc<str>, FilePosition, FilePosition)]>,
 }
 
-impl Places {
-    fn find(&self, name: &str) -> Option<&(Arc<str>, At, At)> {
+impl KeyPlaces {
+    fn find(&self, name: &str) -> Option<&(Arc<str>, FilePosition, FilePosition)> {
         self.keys.iter().find(|(key, ..)| **key == *name)
     }
 
@@ -106,13 +106,13 @@ impl Places {
 
     /// The place of the key, or of the map if the key was left out.
     #[must_use]
-    pub fn key(&self, name: &str) -> At {
+    pub fn key(&self, name: &str) -> FilePosition {
         self.find(name).map_or(self.at, |(_, at, _)| *at)
     }
 
     /// The place of the value, or of the map if the key was left out.
     #[must_use]
-    pub fn value(&self, name: &str) -> At {
+    pub fn value(&self, name: &str) -> FilePosition {
         self.find(name).map_or(self.at, |(.., at)| *at)
     }
 
@@ -134,23 +134,23 @@ impl Places {
 
 /// What was found so far.
 #[derive(Debug, Default)]
-pub struct Reader {
-    pub(super) problems: Errors,
-    pub(super) warnings: Warnings,
+pub struct ConfigReader {
+    pub(super) problems: ErrorDiagnostics,
+    pub(super) warnings: WarningDiagnostics,
     /// The entries of `locks`, which are read before the listeners.
-    pub(super) guards: Arc<Guards>,
+    pub(super) guards: Arc<LockMappings>,
     /// What `version` means. It is read before the listeners too.
-    pub(crate) behaviour: Behaviour,
+    pub(crate) behaviour: VersionBehaviour,
     /// Those of the whole configuration, and of the listener that is being read.
     pub(crate) added: AddedSettings,
-    pub(super) common: Arc<super::Common>,
+    pub(super) shared_values: Arc<super::SharedValues>,
     /// Each value with its path.
     pub(super) shown: Vec<(String, Json)>,
     /// For advice about a key of another protocol.
-    pub(super) protocols: Protocols,
+    pub(super) protocols: KnownProtocols,
     /// The clean spellings of the values behind the key that is being read, by the addresses of their nodes.
-    pub(super) respelled: HashMap<usize, String>,
-    pub(super) expressions: Expressions,
+    pub(super) canonical_spellings: HashMap<usize, String>,
+    pub(super) regex_cache: RegexCache,
     /// What the backend's URL says about TLS, in the listener that is being read.
     pub(super) url_tls: UrlTls,
     /// `upstream.password_file` of the listener that is being read.
@@ -160,7 +160,7 @@ pub struct Reader {
     /// The latest key `action` was `pass`.
     pub(super) last_rule_passes: bool,
     /// Who may use the listener that is being read.
-    pub(super) access: Access,
+    pub(super) access: ListenerAccess,
     /// The configuration's file.
     pub(super) file: PathBuf,
     /// The value of `HOME`.
@@ -170,59 +170,59 @@ pub struct Reader {
     pub(super) is_for_client: bool,
 }
 
-impl Reader {
+impl ConfigReader {
     /// Reports what is wrong, and what would be right.
-    pub fn problem(&mut self, at: At, message: impl Into<String>) {
+    pub fn problem(&mut self, at: FilePosition, message: impl Into<String>) {
         self.problems.add(at, message.into());
     }
 
     /// Reports a key that doesn't fit the others. Its path is the subject of `predicate`.
-    pub(crate) fn problem_at_key(&mut self, places: &Places, name: &str, predicate: &str) {
+    pub(crate) fn problem_at_key(&mut self, places: &KeyPlaces, name: &str, predicate: &str) {
         self.problem(places.key(name), format!("{} {predicate}", places.path(name)));
     }
 
     /// Reports what is wrong with a key's value.
-    pub(crate) fn problem_at_value(&mut self, places: &Places, name: &str, message: &str) {
+    pub(crate) fn problem_at_value(&mut self, places: &KeyPlaces, name: &str, message: &str) {
         self.problem(places.value(name), format!("{}: {message}", places.path(name)));
     }
 
     /// Warns of a value that is allowed, but risky.
-    pub fn warn(&mut self, at: At, message: impl Into<String>) {
+    pub fn warn(&mut self, at: FilePosition, message: impl Into<String>) {
         self.warnings.add(at, message.into());
     }
 
     /// Notes the clean spelling of a value. The admin address shows it, and a reload compares it.
-    pub(crate) fn respell(&mut self, item: &Item<'_>, clean: impl Into<String>) {
-        self.respelled
+    pub(crate) fn set_canonical_spelling(&mut self, item: &ConfigItem<'_>, clean: impl Into<String>) {
+        self.canonical_spellings
             .insert(std::ptr::from_ref(item.node).addr(), clean.into());
     }
 
     /// Notes a default that follows from other keys, if the user wrote no value.
-    pub fn imply(&mut self, places: &Places, name: &str, value: impl Into<Json>) {
+    pub fn imply(&mut self, places: &KeyPlaces, name: &str, value: impl Into<Json>) {
         if !places.has(name) {
             self.shown.push((places.path(name), value.into()));
         }
     }
 
     /// Forgets the values of these keys, because they have no effect here.
-    pub(super) fn hide(&mut self, places: &Places, names: &[&str]) {
+    pub(super) fn hide(&mut self, places: &KeyPlaces, names: &[&str]) {
         let paths: Vec<String> = names.iter().map(|name| places.path(name)).collect();
         self.shown.retain(|(path, _)| !paths.contains(path));
     }
 
     /// Reads a single value. Anything else is a problem.
-    pub(super) fn text<'t>(&mut self, item: &Item<'t>, what: &str) -> Option<&'t str> {
+    pub(super) fn text<'t>(&mut self, item: &ConfigItem<'t>, what: &str) -> Option<&'t str> {
         match &item.node.value {
-            Value::Text(text) => Some(text),
-            Value::Bad => None,
+            YamlValue::Text(text) => Some(text),
+            YamlValue::Bad => None,
             other => {
                 let (what, is) = (item.what.as_deref().unwrap_or(what), describe(other));
                 let mut message = format!("{} must be {what}, and this is {is}", item.path);
-                if what == "a folder" && matches!(other, Value::Nothing) {
+                if what == "a folder" && matches!(other, YamlValue::Nothing) {
                     message += "; in YAML a lone ~ is empty too, and \"~\" is the home folder";
-                } else if matches!(other, Value::Map(entries) if entries.iter().any(is_bare_key)) {
+                } else if matches!(other, YamlValue::Map(entries) if entries.iter().any(is_bare_key)) {
                     message += "; put a text that begins with { in quotes";
-                } else if matches!(other, Value::List(_))
+                } else if matches!(other, YamlValue::List(_))
                     && item.path.contains(".match.")
                     && !item.path.ends_with(']')
                 {
@@ -235,12 +235,12 @@ impl Reader {
     }
 
     /// Reads one of these words in any letter case, and returns what it means.
-    pub(super) fn choose<T: Copy>(&mut self, item: &Item<'_>, words: &[(&str, T)]) -> Option<T> {
+    pub(super) fn choose<T: Copy>(&mut self, item: &ConfigItem<'_>, words: &[(&str, T)]) -> Option<T> {
         let all: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
         self.position_among(item, &all).map(|at| words[at].1)
     }
 
-    fn position_among(&mut self, item: &Item<'_>, words: &[&str]) -> Option<usize> {
+    fn position_among(&mut self, item: &ConfigItem<'_>, words: &[&str]) -> Option<usize> {
         let what = format!("one of {}", words.join(", "));
         let text = self.text(item, &what)?;
         let Some(at) = words.iter().position(|word| word.eq_ignore_ascii_case(text)) else {
@@ -250,15 +250,15 @@ impl Reader {
             return None;
         };
         if words[at] != text {
-            self.respell(item, words[at]);
+            self.set_canonical_spelling(item, words[at]);
         }
         Some(at)
     }
 
     /// Reads the entries of a list. Anything else, or an empty list, is a problem.
-    pub(super) fn entries<'t>(&mut self, item: &Item<'t>, what: &str) -> Option<Vec<Item<'t>>> {
+    pub(super) fn entries<'t>(&mut self, item: &ConfigItem<'t>, what: &str) -> Option<Vec<ConfigItem<'t>>> {
         match &item.node.value {
-            Value::List(nodes) if repeated_names(nodes) > REPEATED_NAMES_MAX => {
+            YamlValue::List(nodes) if repeated_names(nodes) > REPEATED_NAMES_MAX => {
                 let message = format!(
                     "{}: more than {REPEATED_NAMES_MAX} entries have the name of an earlier one; give each its own name",
                     item.path
@@ -266,13 +266,13 @@ impl Reader {
                 self.problem(item.at, message);
                 None
             }
-            Value::List(nodes) if !nodes.is_empty() => {
-                let entry = |(index, node): (usize, &'t Node)| {
-                    Item::new(node, node.at, format!("{}[{index}]", item.path)).as_what("one value")
+            YamlValue::List(nodes) if !nodes.is_empty() => {
+                let entry = |(index, node): (usize, &'t YamlNode)| {
+                    ConfigItem::new(node, node.at, format!("{}[{index}]", item.path)).expecting("one value")
                 };
                 Some(nodes.iter().enumerate().map(entry).collect())
             }
-            Value::List(_) => {
+            YamlValue::List(_) => {
                 let message = format!("{} is an empty list; it needs at least one entry", item.path);
                 self.problem(item.at, message);
                 None
@@ -285,14 +285,19 @@ impl Reader {
     }
 
     /// Opens a map that can have these keys. Reports unknown keys, and required ones that are not there.
-    pub fn open<'t>(&mut self, item: &Item<'t>, what: &'static str, keys: Vec<Key>) -> Option<Map<'t>> {
-        let Value::Map(entries) = &item.node.value else {
+    pub fn open<'t>(
+        &mut self,
+        item: &ConfigItem<'t>,
+        what: &'static str,
+        keys: Vec<KeyDefinition>,
+    ) -> Option<KeyMap<'t>> {
+        let YamlValue::Map(entries) = &item.node.value else {
             let whole = if item.path.is_empty() { what } else { &item.path };
             self.wrong_kind(item, whole, "a map of keys");
             return None;
         };
-        let place = |entry: &Entry| (entry.key.clone(), entry.at, entry.node.at);
-        let places = Places {
+        let place = |entry: &YamlEntry| (entry.key.clone(), entry.at, entry.node.at);
+        let places = KeyPlaces {
             path: item.path.clone(),
             what,
             at: item.at,
@@ -306,13 +311,13 @@ impl Reader {
             let is_from_url =
                 follows_url && is_bare_key(entry) || entry.key.contains('@') || entry.key.contains("://");
             follows_url =
-                is_from_url || matches!(&entry.node.value, Value::Text(text) if text.contains("://"));
+                is_from_url || matches!(&entry.node.value, YamlValue::Text(text) if text.contains("://"));
             if !is_known && !is_anchor && is_from_url {
-                let cure =
+                let hint =
                     "if it is part of a URL, put the URL in quotes, with a space after its key's colon";
-                self.problem(entry.at, format!("unknown key in {}; {cure}", places.name()));
-            } else if !is_known && !is_anchor && !self.problems.is_cut() {
-                let hint = hint::of_key(&self.protocols, what, &keys, &entry.key);
+                self.problem(entry.at, format!("unknown key in {}; {hint}", places.name()));
+            } else if !is_known && !is_anchor && !self.problems.is_truncated() {
+                let hint = hint::for_unknown_key(&self.protocols, what, &keys, &entry.key);
                 let path = places.path(&entry.key);
                 self.problem(entry.at, format!("unknown key {path:?}{hint}"));
             }
@@ -320,31 +325,31 @@ impl Reader {
         for key in keys.iter().filter(|key| key.required && !places.has(key.name)) {
             self.missing(&places, key);
         }
-        Some(Map { entries, places })
+        Some(KeyMap { entries, places })
     }
 
     /// Reports that the item must be `what`, unless it has a problem already. The message calls it `name`.
-    pub(super) fn wrong_kind(&mut self, item: &Item<'_>, name: &str, what: &str) {
-        if !matches!(item.node.value, Value::Bad) {
+    pub(super) fn wrong_kind(&mut self, item: &ConfigItem<'_>, name: &str, what: &str) {
+        if !matches!(item.node.value, YamlValue::Bad) {
             let is = describe(&item.node.value);
             self.problem(item.node.at, format!("{name} must be {what}, and this is {is}"));
         }
     }
 
     /// Reports that a key is not there.
-    fn missing(&mut self, places: &Places, key: &Key) {
+    fn missing(&mut self, places: &KeyPlaces, key: &KeyDefinition) {
         let message = format!("{} lacks the key {:?}: {}", places.name(), key.name, key.text);
         self.problem(places.at, message);
     }
 
     /// What was made of a key's value. An error is reported at the place of that value.
-    pub fn made<T>(&mut self, places: &Places, name: &str, made: Result<T, String>) -> Option<T> {
+    pub fn made<T>(&mut self, places: &KeyPlaces, name: &str, made: Result<T, String>) -> Option<T> {
         made.map_err(|message| self.problem_at_value(places, name, &message))
             .ok()
     }
 
     /// Reports that a key is needed here, though it is optional elsewhere.
-    pub fn lacks(&mut self, places: &Places, keys: &[Key], name: &str) {
+    pub fn lacks(&mut self, places: &KeyPlaces, keys: &[KeyDefinition], name: &str) {
         if let Some(key) = keys.iter().find(|key| key.name == name) {
             self.missing(places, key);
         }
@@ -355,31 +360,31 @@ impl Reader {
 const REPEATED_NAMES_MAX: usize = 100;
 
 /// How many entries of a list have the `name` of an earlier one.
-fn repeated_names(nodes: &[Node]) -> usize {
+fn repeated_names(nodes: &[YamlNode]) -> usize {
     let keys = nodes.iter().flat_map(|node| match &node.value {
-        Value::Map(entries) => &entries[..],
+        YamlValue::Map(entries) => &entries[..],
         _ => &[],
     });
     let mut seen = HashSet::new();
     keys.filter(|entry| &*entry.key == "name")
-        .filter(|entry| matches!(&entry.node.value, Value::Text(name) if !seen.insert(name)))
+        .filter(|entry| matches!(&entry.node.value, YamlValue::Text(name) if !seen.insert(name)))
         .count()
 }
 
 /// Whether the entry is a key without a value, as YAML reads `{name}`.
-fn is_bare_key(entry: &Entry) -> bool {
-    matches!(entry.node.value, Value::Nothing)
+fn is_bare_key(entry: &YamlEntry) -> bool {
+    matches!(entry.node.value, YamlValue::Nothing)
 }
 
 /// What the value is, as in "this is a list".
-fn describe(value: &Value) -> &'static str {
+fn describe(value: &YamlValue) -> &'static str {
     match value {
-        Value::Nothing => "empty",
-        Value::Text(_) => "a single value",
-        Value::List(_) => "a list",
-        Value::Map(entries) if entries.is_empty() => "an empty map",
-        Value::Map(_) => "a map",
-        Value::Bad => "not readable",
+        YamlValue::Nothing => "empty",
+        YamlValue::Text(_) => "a single value",
+        YamlValue::List(_) => "a list",
+        YamlValue::Map(entries) if entries.is_empty() => "an empty map",
+        YamlValue::Map(_) => "a map",
+        YamlValue::Bad => "not readable",
     }
 }
 

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use super::kinds::Optional;
 use super::listener::ListenerKeys;
-use super::reader::{Item, Places, Reader};
-use super::shape::Form;
+use super::reader::{ConfigItem, ConfigReader, KeyPlaces};
+use super::shape::ScalarForm;
 use super::values::{File, Positive, Text};
-use super::{Scalar, tls};
-use crate::clients::aws::{Source, StsUrl, WebIdentity};
+use super::{ScalarKind, tls};
+use crate::clients::aws::{RoleSource, StsUrl, WebIdentity};
 use crate::{scalars, section};
 
 section! {
     /// A role whose keys STS gives in exchange for a token.
-    pub(crate) struct WebIdentityKeys = "web_identity" => Source {
+    pub(crate) struct WebIdentityKeys = "web_identity" => RoleSource {
         /// The role's ARN.
         role_arn: Text => "arn:aws:iam::123456789012:role/fencegate",
         /// The file with the OpenID Connect token. fencegate reads it for each renewal.
@@ -32,15 +32,15 @@ section! {
 
 scalars! {
     /// The address of STS.
-    StsAddress(String): "a URL", "URLs", Form::Like("https?://.+"), sts_address;
+    StsAddress(String): "a URL", "URLs", ScalarForm::Like("https?://.+"), sts_address;
     /// The name of a role's session.
-    SessionName(String): "a name", "names", Form::Text, session_name;
+    SessionName(String): "a name", "names", ScalarForm::Text, session_name;
     /// A program, or one of its arguments.
-    CommandWord(String): "a word", "words", Form::Text, Text::parse => hide_argument;
+    CommandWord(String): "a word", "words", ScalarForm::Text, Text::parse => hide_argument;
 }
 
 impl WebIdentityKeys {
-    fn check(self, reader: &mut Reader) -> Option<Source> {
+    fn check(self, reader: &mut ConfigReader) -> Option<RoleSource> {
         let places = &self.places;
         let identity = WebIdentity {
             role_arn: self.role_arn,
@@ -59,18 +59,18 @@ impl WebIdentityKeys {
         {
             reader.problem_at_key(places, "duration", "must be at least 1s");
         }
-        tls::report(reader, places, identity.tls())?;
+        tls::report_file_error(reader, places, identity.tls())?;
         // Only a warning, because the platform may write the file later, and the gate then finds it.
         let unread = identity.token().err().map(|cause| cause.to_string());
         reader.warn_at_value(places, "token_file", unread);
-        Some(Source::WebIdentity(identity))
+        Some(RoleSource::WebIdentity(identity))
     }
 }
 
 impl ListenerKeys {
     /// Reports a listener that would lend its role to clients without a login. An address proves too little: each
     /// process of a host has it.
-    pub(crate) fn check_borrowers(&self, reader: &mut Reader, upstream: &Places) -> bool {
+    pub(crate) fn check_role_clients(&self, reader: &mut ConfigReader, upstream: &KeyPlaces) -> bool {
         let verifies = self.tls.iter().any(|tls| tls.client_ca_file.is_some());
         let is_safe = verifies || reader.access.checks_logins();
         if !is_safe {
@@ -97,9 +97,9 @@ fn session_name(text: &str) -> Result<String, String> {
 }
 
 /// The admin address shows only the program, because an argument may be a secret.
-fn hide_argument(reader: &mut Reader, item: &Item<'_>, text: &str) -> Result<String, String> {
+fn hide_argument(reader: &mut ConfigReader, item: &ConfigItem<'_>, text: &str) -> Result<String, String> {
     if !item.path.ends_with("[0]") {
-        reader.respell(item, "(redacted)");
+        reader.set_canonical_spelling(item, "(redacted)");
     }
     Text::parse(text)
 }

@@ -5,24 +5,25 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
-use super::key::Section;
-use super::kinds::{Choice, List, Optional, Placed};
+use super::key::ConfigSection;
+use super::kinds::{Choice, List, Optional, PlacedValue};
 use super::listener::ListenerKeys;
 use super::observing;
-use super::problem::At;
-use super::reader::{Places, Reader};
-use super::shape::Form;
+use super::problem::FilePosition;
+use super::reader::{ConfigReader, KeyPlaces};
+use super::shape::ScalarForm;
 use super::values::{Name, Positive, Span, show_duration, whole};
 use crate::base::TokenFormat;
 use crate::decide::rules::{
-    Action, Allow, AnyRule, CertPattern, Fenced, Missing, Mode, Policy, Reads, RuleTerms, Scope, Syntax,
-    TokenPattern, Unmatched, covered, warning_about_glob,
+    AnyRule, CertPattern, ClientAllowlist, FenceSummary, MissingTokenPolicy, PatternKind, ReadPolicy,
+    RuleAction, RuleMode, RuleTerms, TokenPattern, TokenScope, UnmatchedPolicies, UnmatchedPolicy, covered,
+    warning_about_glob,
 };
 use crate::{scalars, section, words};
 
 section! {
     /// What all rules have, beside what they fence.
-    pub struct TermKeys = "a rule" {
+    pub struct CommonRuleKeys = "a rule" {
         /// The name of the rule in metrics, logs and answers.
         name: Name => "orders",
         /// The clients that may send tokens. If you set both cidr and client_cert, a client must match both.
@@ -31,10 +32,10 @@ section! {
         allow: Optional<AllowKeys>,
         /// What happens to a write without a token. deny refuses it. pass lets it through. pass_until_fenced
         /// lets it through until the first token was seen for the resource.
-        missing: Choice<Missing> = "deny",
+        missing: Choice<MissingTokenPolicy> = "deny",
         /// enforce refuses what must not pass. observe lets the rule's requests through, and `fencegate traffic` shows
         /// what enforce would have refused. At a listener with mode: observe, each rule observes.
-        mode: Choice<Mode> = "enforce",
+        mode: Choice<RuleMode> = "enforce",
         /// How long a request with a higher token may wait until older writes have ended. If left out,
         /// settle_after plus 5s. With commit_point: first_byte, the listener's idle_timeout is added.
         drain_timeout: Optional<Span> => "65s",
@@ -47,7 +48,7 @@ section! {
 
 section! {
     /// The clients that may send tokens.
-    pub struct AllowKeys = "allow" => Allow {
+    pub struct AllowKeys = "allow" => ClientAllowlist {
         /// The networks of these clients, such as 10.0.0.0/8, or single IP addresses.
         cidr: Optional<List<Network>> => "[10.0.0.0/8]",
         /// A name in the client's verified certificate: CN=…, SAN=DNS:… or SAN=URI:…. A * stands for any
@@ -65,44 +66,44 @@ section! {
         /// The most by which a token may exceed the highest token so far. fencegate refuses larger steps, so
         /// that one wrong, huge number can't lock out all others. The first token of a resource may have any
         /// value. Only for `format: integer`.
-        max_step: Optional<Step> => "1000000",
+        max_step: Optional<MaxTokenStep> => "1000000",
     }
 }
 
 section! {
     /// What happens to requests that no rule matches.
-    pub struct UnmatchedKeys = "unmatched" => Unmatched {
+    pub struct UnmatchedKeys = "unmatched" => UnmatchedPolicies {
         /// What happens to reads that no rule matches.
-        reads: Choice<Policy> = "pass",
+        reads: Choice<UnmatchedPolicy> = "pass",
         /// What happens to writes that no rule matches.
-        writes: Choice<Policy> = "deny",
+        writes: Choice<UnmatchedPolicy> = "deny",
     }
 }
 
 scalars! {
     /// A network, or one address.
-    Network(IpNet): "a network", "networks", Form::Like("[0-9a-fA-F:.]+(/[0-9]+)?"), network;
+    Network(IpNet): "a network", "networks", ScalarForm::Like("[0-9a-fA-F:.]+(/[0-9]+)?"), network;
     /// A name in a certificate.
-    CertName(CertPattern): "a name as \"CN=orders-*\"", "names", Form::Text, CertPattern::parse;
+    CertName(CertPattern): "a name as \"CN=orders-*\"", "names", ScalarForm::Text, CertPattern::parse;
     /// What takes a token out of a longer value.
-    TokenExpression(TokenPattern): "a regular expression", "regular expressions", Form::Text, TokenPattern::parse
-        => |reader, _, text| reader.expressions.read(text, &mut reader.problems);
+    TokenExpression(TokenPattern): "a regular expression", "regular expressions", ScalarForm::Text, TokenPattern::parse
+        => |reader, _, text| reader.regex_cache.read(text, &mut reader.problems);
     /// By how much a token may raise.
-    Step(u64): "a number", "numbers", Form::Number(1, u64::MAX, "[0-9]+"), step;
+    MaxTokenStep(u64): "a number", "numbers", ScalarForm::Number(1, u64::MAX, "[0-9]+"), step;
 }
 
 words! {
     TokenFormat: "integer" => TokenFormat::Integer, "hex" => TokenFormat::Hex, "pair" => TokenFormat::Pair;
-    Missing: "deny" => Missing::Deny, "pass" => Missing::Pass, "pass_until_fenced" => Missing::PassUntilFenced;
-    Mode: "enforce" => Mode::Enforce, "observe" => Mode::Observe;
-    Action: "fence" => Action::Fence, "deny" => Action::Deny;
-    Reads: "raise" => Reads::Raise, "ignore" => Reads::Ignore;
-    Scope: "session" => Scope::Session, "transaction" => Scope::Transaction;
-    Policy: "pass" => Policy::Pass, "deny" => Policy::Deny;
+    MissingTokenPolicy: "deny" => MissingTokenPolicy::Deny, "pass" => MissingTokenPolicy::Pass, "pass_until_fenced" => MissingTokenPolicy::PassUntilFenced;
+    RuleMode: "enforce" => RuleMode::Enforce, "observe" => RuleMode::Observe;
+    RuleAction: "fence" => RuleAction::Fence, "deny" => RuleAction::Deny;
+    ReadPolicy: "raise" => ReadPolicy::Raise, "ignore" => ReadPolicy::Ignore;
+    TokenScope: "session" => TokenScope::Session, "transaction" => TokenScope::Transaction;
+    UnmatchedPolicy: "pass" => UnmatchedPolicy::Pass, "deny" => UnmatchedPolicy::Deny;
 }
 
 impl AllowKeys {
-    fn check(self, reader: &mut Reader) -> Option<Allow> {
+    fn check(self, reader: &mut ConfigReader) -> Option<ClientAllowlist> {
         let warning = self.client_cert.as_ref().and_then(warning_about_certificate);
         reader.warn_at_value(&self.places, "client_cert", warning);
         if self.cidr.is_none() && self.client_cert.is_none() {
@@ -113,7 +114,7 @@ impl AllowKeys {
             reader.problem(self.places.at, message);
             return None;
         }
-        Some(Allow {
+        Some(ClientAllowlist {
             cidr: self.cidr.unwrap_or_default().into(),
             client_cert: self.client_cert,
         })
@@ -121,8 +122,8 @@ impl AllowKeys {
 }
 
 impl UnmatchedKeys {
-    fn check(self, _: &mut Reader) -> Option<Unmatched> {
-        Some(Unmatched {
+    fn check(self, _: &mut ConfigReader) -> Option<UnmatchedPolicies> {
+        Some(UnmatchedPolicies {
             reads: self.reads,
             writes: self.writes,
         })
@@ -131,7 +132,7 @@ impl UnmatchedKeys {
 
 impl FormatKeys {
     /// Reports a `max_step` for a format whose tokens have no distance.
-    pub fn check_step(&self, reader: &mut Reader) {
+    pub fn check_step(&self, reader: &mut ConfigReader) {
         if self.max_step.is_some() && self.format != TokenFormat::Integer {
             let message = format!(
                 "{} is for format: integer; the distance between two tokens of format: {} has no meaning",
@@ -143,8 +144,8 @@ impl FormatKeys {
     }
 }
 
-impl TermKeys {
-    fn build(&self, reader: &mut Reader, index: usize, drain: Drain) -> RuleTerms {
+impl CommonRuleKeys {
+    fn build(&self, reader: &mut ConfigReader, index: usize, drain: DrainDelays) -> RuleTerms {
         RuleTerms {
             name: self.name.as_str().into(),
             index,
@@ -157,12 +158,12 @@ impl TermKeys {
     }
 
     /// How long a request may wait for older writes.
-    fn checked_drain_timeout(&self, reader: &mut Reader, drain: Drain) -> Duration {
-        let Drain { stall, settle_after } = drain;
+    fn checked_drain_timeout(&self, reader: &mut ConfigReader, drain: DrainDelays) -> Duration {
+        let DrainDelays { stall, settle_after } = drain;
         let Some(drain_timeout) = self.drain_timeout else {
-            let patience = stall.saturating_add(settle_after).saturating_add(DRAIN_MARGIN);
-            reader.imply(&self.places, "drain_timeout", show_duration(patience));
-            return patience;
+            let timeout = stall.saturating_add(settle_after).saturating_add(DRAIN_MARGIN);
+            reader.imply(&self.places, "drain_timeout", show_duration(timeout));
+            return timeout;
         };
         if drain_timeout < settle_after {
             let message = format!(
@@ -174,8 +175,8 @@ impl TermKeys {
         drain_timeout
     }
 
-    fn check_forgetting(&self, reader: &mut Reader) {
-        if self.forget_after.is_some() && self.missing == Missing::PassUntilFenced {
+    fn check_forgetting(&self, reader: &mut ConfigReader) {
+        if self.forget_after.is_some() && self.missing == MissingTokenPolicy::PassUntilFenced {
             let message = format!(
                 "{} ends missing: pass_until_fenced: once a mark is forgotten, writes without a token are refused on all resources of this rule, also on new ones; add forget_after when all clients send tokens",
                 self.places.path("forget_after")
@@ -185,7 +186,7 @@ impl TermKeys {
     }
 
     /// Reports a `client_cert` where the listener verifies no certificates.
-    fn check_certificates(&self, reader: &mut Reader, listener: &ListenerKeys) {
+    fn check_certificates(&self, reader: &mut ConfigReader, listener: &ListenerKeys) {
         let asks = self.allow.iter().any(|allow| allow.client_cert.is_some());
         let verifies = listener.tls.iter().any(|tls| tls.client_ca_file.is_some());
         if asks && !verifies {
@@ -200,7 +201,7 @@ impl TermKeys {
 
 /// What an older holder can make a new one wait for, one after the other.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Drain {
+pub(crate) struct DrainDelays {
     /// How long it may pause in a write that the gate doesn't cut.
     pub(crate) stall: Duration,
     /// How long a lost write may still take effect.
@@ -213,36 +214,36 @@ const DRAIN_MARGIN: Duration = Duration::from_secs(5);
 
 /// One rule whose keys fit together. `K` are its keys, and `F` is a fence.
 #[derive(Clone, Debug)]
-pub struct ReadRule<K, F> {
+pub struct ParsedRule<K, F> {
     /// The keys that the rules of all protocols have.
-    pub terms: TermKeys,
+    pub terms: CommonRuleKeys,
     /// All keys of the rule.
     pub keys: K,
     /// The fences.
-    pub fences: Vec<Placed<F>>,
+    pub fences: Vec<PlacedValue<F>>,
 }
 
 /// Makes the rules of one listener, and checks them against each other and against the listener. Each fence
 /// comes with its place.
 pub fn build_rules<K, F: Clone, R: AnyRule>(
-    reader: &mut Reader,
+    reader: &mut ConfigReader,
     listener: &ListenerKeys,
     settle_after: Duration,
-    read: &[ReadRule<K, F>],
+    read: &[ParsedRule<K, F>],
     build: impl Fn(&K, Box<[F]>, RuleTerms) -> R,
-) -> (Vec<R>, Vec<(At, Fenced)>) {
+) -> (Vec<R>, Vec<(FilePosition, FenceSummary)>) {
     let stall = Duration::ZERO;
-    build_rules_with(reader, listener, Drain { stall, settle_after }, read, build)
+    build_rules_with(reader, listener, DrainDelays { stall, settle_after }, read, build)
 }
 
 /// The same for a listener that doesn't cut every write of an older holder.
 pub(crate) fn build_rules_with<K, F: Clone, R: AnyRule>(
-    reader: &mut Reader,
+    reader: &mut ConfigReader,
     listener: &ListenerKeys,
-    drain: Drain,
-    read: &[ReadRule<K, F>],
+    drain: DrainDelays,
+    read: &[ParsedRule<K, F>],
     build: impl Fn(&K, Box<[F]>, RuleTerms) -> R,
-) -> (Vec<R>, Vec<(At, Fenced)>) {
+) -> (Vec<R>, Vec<(FilePosition, FenceSummary)>) {
     if !listener.places.has("rules") && !reader.added.only_observes {
         let message = format!("{} has no rules: nothing is fenced", listener.places.name());
         reader.warn(listener.places.at, message);
@@ -281,14 +282,14 @@ pub(crate) fn build_rules_with<K, F: Clone, R: AnyRule>(
 
 /// The keys of a rule's fences: of the one that its `resource` and `token` name, or of those in its list. A
 /// rule that denies has none. `None` means that a problem was reported.
-pub fn fences_of<R, T, F: Section>(
-    reader: &mut Reader,
-    (places, action): (&Places, Action),
+pub fn fences_of<R, T, F: ConfigSection>(
+    reader: &mut ConfigReader,
+    (places, action): (&KeyPlaces, RuleAction),
     (resource, token): (Option<R>, Option<T>),
     several: Option<Vec<F>>,
-    one: impl FnOnce(Places, R, T) -> F,
+    one: impl FnOnce(KeyPlaces, R, T) -> F,
 ) -> Option<Vec<F>> {
-    if action == Action::Deny {
+    if action == RuleAction::Deny {
         refuse_keys_of_fences(reader, places, "deny");
         return Some(Vec::new());
     }
@@ -316,7 +317,7 @@ pub fn fences_of<R, T, F: Section>(
 }
 
 /// Reports keys that have no effect in a rule with this `action`, which has no fence.
-pub(super) fn refuse_keys_of_fences(reader: &mut Reader, places: &Places, action: &str) {
+pub(super) fn refuse_keys_of_fences(reader: &mut ConfigReader, places: &KeyPlaces, action: &str) {
     let useless = [
         "resource",
         "token",
@@ -356,7 +357,7 @@ fn warning_about_certificate(pattern: &CertPattern) -> Option<String> {
     let name = ["CN=", "SAN=DNS:", "SAN=URI:"]
         .iter()
         .find_map(|kind| text.strip_prefix(kind))?;
-    warning_about_glob(name, Syntax::Value)
+    warning_about_glob(name, PatternKind::Value)
 }
 
 fn step(text: &str) -> Result<u64, String> {

@@ -5,9 +5,9 @@ use std::io::Read;
 use std::path::Path;
 
 use super::own_password::OwnPassword;
-use super::reader::{Places, Reader};
+use super::reader::{ConfigReader, KeyPlaces};
 use super::secret_text::{of_file, password};
-use super::shape::Form;
+use super::shape::ScalarForm;
 use super::values::File;
 use crate::base::Secret;
 use crate::base::encoding::text_of;
@@ -15,9 +15,9 @@ use crate::scalars;
 
 scalars! {
     /// A secret in the configuration itself, or in an environment variable.
-    Inline(Secret): "a secret", "secrets", Form::Secret, inline;
+    InlineSecret(Secret): "a secret", "secrets", ScalarForm::Secret, inline;
     /// A file with a secret that can stand in a store's policy. It is read at each start and reload.
-    RandomFile(Secret): "a file", "files", Form::Text, |path| random_in(&File::parse(path)?)
+    RandomFile(Secret): "a file", "files", ScalarForm::Text, |path| random_in(&File::parse(path)?)
         => |reader, item, path| random_in(&reader.file(item, File::parse(path)?)?);
 }
 
@@ -25,10 +25,10 @@ fn random_in(path: &Path) -> Result<Secret, String> {
     let secret = read_secret(path)?;
     // A policy gives other signs a meaning.
     let is_plain = secret.reveal().bytes().all(|byte| byte.is_ascii_alphanumeric());
-    match is_plain && secret.bytes() >= BYTES_FEW {
+    match is_plain && secret.bytes() >= SAFE_BYTES_MIN {
         true => Ok(secret),
         false => Err(format!(
-            "{} must hold at least {BYTES_FEW} random letters and digits, as from `openssl rand -hex 20`",
+            "{} must hold at least {SAFE_BYTES_MIN} random letters and digits, as from `openssl rand -hex 20`",
             path.display()
         )),
     }
@@ -40,10 +40,10 @@ fn inline(text: &str) -> Result<Secret, String> {
 }
 
 /// Reads the secret in the file that a key names. `None` means that a problem was reported.
-pub fn in_file(reader: &mut Reader, places: &Places, name: &str, path: &Path) -> Option<Secret> {
+pub fn in_file(reader: &mut ConfigReader, places: &KeyPlaces, name: &str, path: &Path) -> Option<Secret> {
     let secret = reader.made(places, name, read_secret(path))?;
-    if secret.bytes() < BYTES_FEW {
-        let message = format!("the secret has less than {BYTES_FEW} characters and can be guessed");
+    if secret.bytes() < SAFE_BYTES_MIN {
+        let message = format!("the secret has less than {SAFE_BYTES_MIN} characters and can be guessed");
         reader.warn_at_value(places, name, Some(message));
     }
     Some(secret)
@@ -51,21 +51,21 @@ pub fn in_file(reader: &mut Reader, places: &Places, name: &str, path: &Path) ->
 
 /// The same for a password of the gate's own user.
 pub(super) fn own_password_in(
-    reader: &mut Reader,
-    places: &Places,
+    reader: &mut ConfigReader,
+    places: &KeyPlaces,
     name: &'static str,
     path: &Path,
 ) -> Option<OwnPassword> {
-    Some(OwnPassword::following(
+    Some(OwnPassword::watching(
         name,
         path,
         in_file(reader, places, name, path)?,
     ))
 }
 
-impl Reader {
+impl ConfigReader {
     /// Reads `upstream.password_file`, and gives it to the listener that is being read.
-    pub(crate) fn own_password(&mut self, upstream: &Places, path: &Path) -> Option<OwnPassword> {
+    pub(crate) fn own_password(&mut self, upstream: &KeyPlaces, path: &Path) -> Option<OwnPassword> {
         self.own_password = own_password_in(self, upstream, "password_file", path);
         self.own_password.clone()
     }
@@ -107,10 +107,10 @@ pub(super) fn read_bounded(path: &Path, name: &dyn Display, bytes_max: u64) -> R
 }
 
 const FILE_BYTES_MAX: u64 = 4096;
-const BYTES_FEW: usize = 16;
+const SAFE_BYTES_MIN: usize = 16;
 
 /// Reports a file that can't be read.
-pub(super) fn check_readable(reader: &mut Reader, places: &Places, name: &str, path: Option<&Path>) {
+pub(super) fn check_readable(reader: &mut ConfigReader, places: &KeyPlaces, name: &str, path: Option<&Path>) {
     if let Some(path) = path
         && let Err(error) = std::fs::File::open(path).and_then(|mut file| file.read(&mut [0]))
     {

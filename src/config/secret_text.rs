@@ -2,7 +2,7 @@
 
 use crate::base::Secret;
 use crate::base::encoding::text_of;
-use crate::net::{Contents, Unfit};
+use crate::net::{FileContents, TlsFileError};
 
 /// The secret in a file with these bytes, in any encoding of Unicode.
 pub(super) fn of_file(bytes: &[u8]) -> Option<Secret> {
@@ -17,10 +17,10 @@ pub(super) fn password(bytes: &[u8]) -> Option<Secret> {
 }
 
 /// The password in a file that is watched for changes.
-pub(super) fn password_in(files: &Contents, key: &'static str) -> Result<Secret, Unfit> {
+pub(super) fn password_in(files: &FileContents, key: &'static str) -> Result<Secret, TlsFileError> {
     let secret = password(files.bytes(key)?).filter(|secret| secret.bytes() <= WATCHED_BYTES_MAX);
     secret.ok_or_else(|| {
-        files.unfit(
+        files.error(
             key,
             format!("the file must hold one line of 1 to {WATCHED_BYTES_MAX} bytes of text"),
         )
@@ -28,13 +28,13 @@ pub(super) fn password_in(files: &Contents, key: &'static str) -> Result<Secret,
 }
 
 /// The same for a secret that stands in a header field.
-pub(super) fn line_in(files: &Contents, key: &'static str) -> Result<Secret, Unfit> {
+pub(super) fn line_in(files: &FileContents, key: &'static str) -> Result<Secret, TlsFileError> {
     let secret = of_file(files.bytes(key)?).filter(|secret| secret.bytes() <= WATCHED_BYTES_MAX);
     secret.ok_or_else(|| {
         let what = format!(
             "the file must hold one line of 1 to {WATCHED_BYTES_MAX} visible ASCII characters, without spaces"
         );
-        files.unfit(key, what)
+        files.error(key, what)
     })
 }
 

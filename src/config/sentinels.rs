@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use super::kinds::{Either, Optional};
 use super::own_password::OwnPassword;
-use super::reader::Reader;
+use super::reader::ConfigReader;
 use super::secret::own_password_in;
 use super::tls::ClientTlsKeys;
-use super::url::Url;
+use super::url::UpstreamUrl;
 use super::values::{File, Flag, Text};
 use crate::net::ClientTls;
 use crate::section;
@@ -37,13 +37,13 @@ impl SentinelKeys {
     /// Reads the files. `of_servers` is the TLS towards the servers. `None` means that a problem was reported.
     pub(super) fn load(
         &self,
-        reader: &mut Reader,
-        url: &Url,
+        reader: &mut ConfigReader,
+        url: &UpstreamUrl,
         of_servers: Option<&Arc<ClientTls>>,
     ) -> Option<SentinelAccess> {
         let places = &self.places;
         let first = places.first_of(&["sentinel_username", "sentinel_password_file", "sentinel_tls"]);
-        if let Some(key) = first.filter(|_| !url.names_several()) {
+        if let Some(key) = first.filter(|_| !url.has_several_servers()) {
             let right = "redis+sentinel://HOST:PORT,HOST:PORT,HOST:PORT/MASTER_NAME";
             reader.problem_at_key(places, key, &format!("needs a url such as {right}"));
             return None;
@@ -64,9 +64,11 @@ impl SentinelKeys {
             (Some(Either::Value(false)), _) | (None, None) => None,
             (Some(Either::Value(true)) | None, Some(tls)) => Some(Arc::clone(tls)),
             (Some(Either::Value(true)), None) => {
-                Some(ClientTlsKeys::none(places).for_several(reader, places, url, &[], false)?)
+                Some(ClientTlsKeys::none(places).load_for_server_list(reader, places, url, &[], false)?)
             }
-            (Some(Either::Map(keys)), _) => Some(keys.for_several(reader, places, url, &[], false)?),
+            (Some(Either::Map(keys)), _) => {
+                Some(keys.load_for_server_list(reader, places, url, &[], false)?)
+            }
         };
         Some(SentinelAccess { login, tls })
     }

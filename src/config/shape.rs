@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 
-use super::tree::{Node, Value};
+use super::tree::{YamlNode, YamlValue};
 
 /// How a single value is written, as far as an editor can check it.
 #[derive(Clone, Copy, Debug)]
-pub enum Form {
+pub enum ScalarForm {
     /// Any text that is not empty.
     Text,
     /// A text that matches this regular expression.
@@ -21,37 +21,37 @@ pub enum Form {
 
 /// What a user can write behind a key.
 #[derive(Clone, Debug)]
-pub enum Shape {
+pub enum ValueShape {
     /// A single value: its name in the singular and the plural, and how it is written.
-    Scalar(&'static str, &'static str, Form),
+    Scalar(&'static str, &'static str, ScalarForm),
     /// One of these words.
     Words(Vec<&'static str>),
     /// A list.
-    List(Box<Shape>),
+    List(Box<ValueShape>),
     /// One value, or a list.
-    OneOrMore(Box<Shape>),
+    OneOrMore(Box<ValueShape>),
     /// A map whose keys are the user's own.
     Pairs,
     /// A map with these keys: what it is called, and the keys.
-    Section(&'static str, fn() -> Vec<Key>),
+    Section(&'static str, fn() -> Vec<KeyDefinition>),
     /// One value, or a map.
-    Either(Box<Shape>, Box<Shape>),
+    Either(Box<ValueShape>, Box<ValueShape>),
     /// The list of listeners. The keys of each depend on its protocol.
     Listeners,
 }
 
-/// The only key of a [`Shape::Section`] that stands for a map of sections under the user's own names.
+/// The only key of a [`ValueShape::Section`] that stands for a map of sections under the user's own names.
 pub(crate) const ANY_NAME: &str = "NAME";
 
 /// All that is known of a key, except how it is read.
 #[derive(Clone, Debug)]
-pub struct Key {
+pub struct KeyDefinition {
     /// Its name.
     pub name: &'static str,
     /// What it means, in whole sentences.
     pub text: String,
     /// What can stand there.
-    pub shape: Shape,
+    pub shape: ValueShape,
     /// The default, as a user would write it.
     pub default: Option<&'static str>,
     /// Whether it must be there.
@@ -60,25 +60,32 @@ pub struct Key {
     pub example: Option<&'static str>,
 }
 
-impl Shape {
+impl ValueShape {
     /// The value as JSON. `None` for a map: its keys are noted one by one. `respelled` has clean spellings by
     /// the addresses of their nodes.
-    pub(super) fn show(&self, node: &Node, respelled: &HashMap<usize, String>) -> Option<serde_json::Value> {
-        let all =
-            |below: &Shape, nodes: &[Node]| nodes.iter().map(|node| below.show(node, respelled)).collect();
+    pub(super) fn show(
+        &self,
+        node: &YamlNode,
+        respelled: &HashMap<usize, String>,
+    ) -> Option<serde_json::Value> {
+        let all = |below: &ValueShape, nodes: &[YamlNode]| {
+            nodes.iter().map(|node| below.show(node, respelled)).collect()
+        };
         let clean = respelled
             .get(&std::ptr::from_ref(node).addr())
             .map(String::as_str);
         match (self, &node.value) {
-            (Shape::Scalar(_, _, Form::Secret), _) => Some("(redacted)".into()),
-            (Shape::Scalar(_, _, form), Value::Text(text)) => Some(form.show(clean.unwrap_or(text))),
-            (Shape::Words(_), Value::Text(text)) => Some(clean.unwrap_or(text).into()),
-            (Shape::List(below) | Shape::OneOrMore(below), Value::List(nodes)) => all(below, nodes),
-            (Shape::OneOrMore(below), _) => below.show(node, respelled),
-            (Shape::Either(value, _), Value::Text(_)) => value.show(node, respelled),
-            (Shape::Pairs, Value::Map(entries)) => {
-                let text = |node: &Node| match &node.value {
-                    Value::Text(text) => (**text).into(),
+            (ValueShape::Scalar(_, _, ScalarForm::Secret), _) => Some("(redacted)".into()),
+            (ValueShape::Scalar(_, _, form), YamlValue::Text(text)) => Some(form.show(clean.unwrap_or(text))),
+            (ValueShape::Words(_), YamlValue::Text(text)) => Some(clean.unwrap_or(text).into()),
+            (ValueShape::List(below) | ValueShape::OneOrMore(below), YamlValue::List(nodes)) => {
+                all(below, nodes)
+            }
+            (ValueShape::OneOrMore(below), _) => below.show(node, respelled),
+            (ValueShape::Either(value, _), YamlValue::Text(_)) => value.show(node, respelled),
+            (ValueShape::Pairs, YamlValue::Map(entries)) => {
+                let text = |node: &YamlNode| match &node.value {
+                    YamlValue::Text(text) => (**text).into(),
                     _ => serde_json::Value::Null,
                 };
                 let pairs = entries
@@ -91,22 +98,24 @@ impl Shape {
     }
 }
 
-impl Form {
+impl ScalarForm {
     /// The value as YAML reads it: a number, a boolean or a text.
     pub(super) fn show(self, text: &str) -> serde_json::Value {
         let typed = match self {
-            Form::Number(..) | Form::OneOf(_) => serde_json::from_str(text).ok(),
-            Form::Text | Form::Like(_) | Form::Secret => None,
+            ScalarForm::Number(..) | ScalarForm::OneOf(_) => serde_json::from_str(text).ok(),
+            ScalarForm::Text | ScalarForm::Like(_) | ScalarForm::Secret => None,
         };
         typed.unwrap_or_else(|| text.into())
     }
 }
 
 /// The map behind a key: what it is called, and its keys. `None` if there is no map.
-pub(super) fn below(shape: &Shape) -> Option<(&'static str, Vec<Key>)> {
+pub(super) fn nested_section(shape: &ValueShape) -> Option<(&'static str, Vec<KeyDefinition>)> {
     match shape {
-        Shape::Section(what, keys) => Some((what, keys())),
-        Shape::List(inner) | Shape::OneOrMore(inner) | Shape::Either(_, inner) => below(inner),
+        ValueShape::Section(what, keys) => Some((what, keys())),
+        ValueShape::List(inner) | ValueShape::OneOrMore(inner) | ValueShape::Either(_, inner) => {
+            nested_section(inner)
+        }
         _ => None,
     }
 }

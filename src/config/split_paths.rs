@@ -10,16 +10,16 @@ use serde_json::Value as Json;
 use super::reader::entries;
 
 /// Takes the listeners of a file in their order, because 0.7.0 wrote one for each path.
-pub(super) struct SplitPaths<'c> {
+pub(super) struct SplitPathCheck<'c> {
     lock_by_resource: HashMap<&'c str, &'c str>,
     /// The first resource of each lock. `None` stands for a lock that the file doesn't name.
     first_by_lock: HashMap<Option<&'c str>, &'c str>,
 }
 
-impl<'c> SplitPaths<'c> {
+impl<'c> SplitPathCheck<'c> {
     pub(super) fn new(locks: &'c Json) -> Self {
         let pair = |entry: &'c Json| entry["resource"].as_str().zip(entry["lock"].as_str());
-        SplitPaths {
+        SplitPathCheck {
             lock_by_resource: entries(locks).filter_map(pair).collect(),
             first_by_lock: HashMap::new(),
         }

@@ -4,13 +4,13 @@ use std::collections::HashSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::key::Scalar;
-use super::kinds::{Choice, List, Optional, Placed, WithPlace};
-use super::reader::Reader;
-use super::secret::{self, Inline};
-use super::shape::Form;
+use super::key::ScalarKind;
+use super::kinds::{Choice, List, Optional, PlacedValue, WithPlace};
+use super::reader::ConfigReader;
+use super::secret::{self, InlineSecret};
+use super::shape::ScalarForm;
 use super::tls::ClientTlsKeys;
-use super::url::{HttpUrl, Target, Url};
+use super::url::{HttpUrl, UpstreamTarget, UpstreamUrl};
 use super::values::{File, Folder, Text, clean_duration, some_duration};
 use super::{store_folder, units};
 use crate::base::Secret;
@@ -18,21 +18,21 @@ use crate::{scalars, section, words};
 
 /// Where marks are durable.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Store {
+pub enum LedgerConfig {
     /// In a folder of this machine.
     File {
         /// The folder.
         path: PathBuf,
     },
     /// In etcd, for several instances.
-    Etcd(EtcdStore),
+    Etcd(EtcdLedgerConfig),
     /// In memory. They are lost when the process ends.
     Memory,
 }
 
 /// How to reach etcd, and which of its keys belong to this store.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct EtcdStore {
+pub struct EtcdLedgerConfig {
     /// The URLs of its members, all with `http://` or all with `https://`.
     pub endpoints: Vec<String>,
     /// All keys begin with it. It ends with a slash.
@@ -51,12 +51,12 @@ pub struct EtcdUser {
     /// The name.
     pub name: String,
     /// The password.
-    pub password: Password,
+    pub password: PasswordSource,
 }
 
 /// Where a password stands.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Password {
+pub enum PasswordSource {
     /// In the configuration, or in an environment variable.
     Given(Secret),
     /// In a file. It is read at each login, so that a new password needs no restart.
@@ -77,7 +77,7 @@ pub struct EtcdTls {
 section! {
     /// Where the marks are durable. Gates in front of different stores need different marks. Never restore the
     /// marks from a backup: fencegate would accept old tokens again.
-    pub struct StoreKeys = "store" => Store {
+    pub struct StoreKeys = "store" => LedgerConfig {
         /// file keeps the marks in a folder on this machine. etcd is for several gates that
         /// share the marks. memory loses the marks when fencegate stops.
         kind: Choice<StoreKind> = "file",
@@ -86,21 +86,21 @@ section! {
         path: Folder = "./fencegate-data",
         /// With this key, fencegate serves only from marks that have this id. So it doesn't begin anew after its folder
         /// was lost, or with a wrong prefix. `fencegate store identify` gives existing marks an id.
-        id: Optional<Id> => "marks-5f0c2a9e41d7b386",
+        id: Optional<MarksIdText> => "marks-5f0c2a9e41d7b386",
         /// The URLs of the etcd members. Use http:// for all of them, or https:// for all of them.
-        endpoints: Optional<List<WithPlace<Endpoint>>> => "[\"http://127.0.0.1:2379\"]",
+        endpoints: Optional<List<WithPlace<EtcdMemberUrl>>> => "[\"http://127.0.0.1:2379\"]",
         /// All keys in etcd begin with this prefix. Gates in front of the same store need the same
         /// prefix. Each store needs its own.
-        prefix: Prefix = "/fencegate/default/",
+        prefix: EtcdPrefix = "/fencegate/default/",
         /// With one, a single gate serves and the others stand by. With all, every gate serves.
-        active: Choice<Active> = "one",
+        active: Choice<ActiveMode> = "one",
         /// How long a gate goes on without an answer from etcd, in whole seconds. After its failure, new lock
         /// holders may wait for owner_ttl and settle_after. With active: one, nobody writes for owner_ttl before that.
-        owner_ttl: Lease = "30s",
+        owner_ttl: LeaseTtl = "30s",
         /// The user name for etcd.
         username: Optional<Text> => "gate",
         /// The password for etcd. A password_file is safer.
-        password: Optional<Inline> => "${ETCD_PASSWORD}",
+        password: Optional<InlineSecret> => "${ETCD_PASSWORD}",
         /// A file with the password for etcd. fencegate reads it again at each login.
         password_file: Optional<File> => "/run/secrets/etcd",
         /// TLS between fencegate and etcd.
@@ -121,7 +121,7 @@ pub enum StoreKind {
 
 /// How many of the instances that share a store serve.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Active {
+pub enum ActiveMode {
     /// One. The others stand by.
     One,
     /// All.
@@ -130,18 +130,18 @@ pub enum Active {
 
 words! {
     StoreKind: "file" => StoreKind::File, "etcd" => StoreKind::Etcd, "memory" => StoreKind::Memory;
-    Active: "one" => Active::One, "all" => Active::All;
+    ActiveMode: "one" => ActiveMode::One, "all" => ActiveMode::All;
 }
 
 scalars! {
     /// The URL of one member of etcd.
-    Endpoint(String): "a URL", "URLs, as http://HOST:PORT", Form::Like("https?://.+"), endpoint;
+    EtcdMemberUrl(String): "a URL", "URLs, as http://HOST:PORT", ScalarForm::Like("https?://.+"), endpoint;
     /// What keys in etcd start with.
-    Prefix(String): "a prefix", "prefixes", Form::Like("/.+/"), prefix;
+    EtcdPrefix(String): "a prefix", "prefixes", ScalarForm::Like("/.+/"), prefix;
     /// The id of the marks.
-    Id(String): "an id", "ids", Form::Like("[A-Za-z0-9._-]{1,64}"), id;
+    MarksIdText(String): "an id", "ids", ScalarForm::Like("[A-Za-z0-9._-]{1,64}"), id;
     /// The length of a lease.
-    Lease(Duration): "a duration", "durations", Form::Like(units::DURATION), lease => clean_duration::<Lease>;
+    LeaseTtl(Duration): "a duration", "durations", ScalarForm::Like(units::DURATION), lease => clean_duration::<LeaseTtl>;
 }
 
 /// The keys that only one kind of store has.
@@ -158,28 +158,28 @@ const OF_ETCD: &[&str] = &[
 ];
 
 impl StoreKeys {
-    fn check(self, reader: &mut Reader) -> Option<Store> {
+    fn check(self, reader: &mut ConfigReader) -> Option<LedgerConfig> {
         self.check_kind(reader, OF_FILE, StoreKind::File, "file");
         self.check_kind(reader, OF_ETCD, StoreKind::Etcd, "etcd");
         reader.added.marks_id.clone_from(&self.id);
         match self.kind {
             StoreKind::File => {
-                store_folder::choose(reader, &self.places, self.path).map(|path| Store::File { path })
+                store_folder::choose(reader, &self.places, self.path).map(|path| LedgerConfig::File { path })
             }
-            StoreKind::Etcd => self.etcd(reader).map(Store::Etcd),
+            StoreKind::Etcd => self.etcd(reader).map(LedgerConfig::Etcd),
             StoreKind::Memory if self.id.is_some() => {
                 reader.problem_at_key(&self.places, "id", "is for kind: file or kind: etcd");
                 None
             }
             StoreKind::Memory => {
                 reader.warn(self.places.at, "store: with kind: memory the marks are lost when fencegate stops; after that, old tokens are accepted again");
-                Some(Store::Memory)
+                Some(LedgerConfig::Memory)
             }
         }
     }
 
     /// Reports keys of another kind of store: they would have no effect.
-    fn check_kind(&self, reader: &mut Reader, names: &[&str], of: StoreKind, word: &str) {
+    fn check_kind(&self, reader: &mut ConfigReader, names: &[&str], of: StoreKind, word: &str) {
         if self.kind == of {
             return;
         }
@@ -189,8 +189,8 @@ impl StoreKeys {
         }
     }
 
-    fn etcd(self, reader: &mut Reader) -> Option<EtcdStore> {
-        reader.added.are_all_active = self.active == Active::All;
+    fn etcd(self, reader: &mut ConfigReader) -> Option<EtcdLedgerConfig> {
+        reader.added.are_all_active = self.active == ActiveMode::All;
         let endpoints = self.endpoints(reader)?;
         let user = self.user(reader)?;
         let tls = match &self.tls {
@@ -202,7 +202,7 @@ impl StoreKeys {
             let message = "store.tls is for endpoints with https://, and store.endpoints has none";
             reader.problem(self.places.key("tls"), message);
         }
-        Some(EtcdStore {
+        Some(EtcdLedgerConfig {
             endpoints,
             prefix: self.prefix,
             owner_ttl: self.owner_ttl,
@@ -211,13 +211,13 @@ impl StoreKeys {
         })
     }
 
-    fn endpoints(&self, reader: &mut Reader) -> Option<Vec<String>> {
+    fn endpoints(&self, reader: &mut ConfigReader) -> Option<Vec<String>> {
         let Some(placed) = &self.endpoints else {
             let message = "store.endpoints is missing: kind: etcd needs the URLs of its members, as [\"http://127.0.0.1:2379\"]";
             reader.problem(self.places.at, message);
             return None;
         };
-        let secure = |url: &Placed<String>| url.value.starts_with("https://");
+        let secure = |url: &PlacedValue<String>| url.value.starts_with("https://");
         let first = placed.first()?;
         if let Some(other) = placed.iter().find(|url| secure(url) != secure(first)) {
             let message = "store.endpoints: use http:// for all or https:// for all; otherwise secrets could be sent without encryption";
@@ -235,7 +235,7 @@ impl StoreKeys {
 
     /// The outer `None` means that a problem was reported.
     #[allow(clippy::option_option)]
-    fn user(&self, reader: &mut Reader) -> Option<Option<EtcdUser>> {
+    fn user(&self, reader: &mut ConfigReader) -> Option<Option<EtcdUser>> {
         let places = &self.places;
         let password = match (&self.password, &self.password_file) {
             (Some(_), Some(_)) => {
@@ -243,10 +243,10 @@ impl StoreKeys {
                 reader.problem(places.key("password"), message);
                 return None;
             }
-            (Some(given), None) => Some(Password::Given(given.clone())),
+            (Some(given), None) => Some(PasswordSource::Given(given.clone())),
             (None, Some(path)) => {
                 secret::in_file(reader, places, "password_file", path)?;
-                Some(Password::File(path.clone()))
+                Some(PasswordSource::File(path.clone()))
             }
             (None, None) => None,
         };
@@ -270,7 +270,7 @@ impl StoreKeys {
     }
 }
 
-fn etcd_tls(reader: &mut Reader, keys: &ClientTlsKeys) -> Option<EtcdTls> {
+fn etcd_tls(reader: &mut ConfigReader, keys: &ClientTlsKeys) -> Option<EtcdTls> {
     let places = &keys.places;
     for (name, path) in [
         ("ca_file", &keys.ca_file),
@@ -286,7 +286,7 @@ fn etcd_tls(reader: &mut Reader, keys: &ClientTlsKeys) -> Option<EtcdTls> {
     })
 }
 
-const RIGHT: &str = "write it as http://HOST:PORT or https://HOST:PORT";
+const ENDPOINT_HINT: &str = "write it as http://HOST:PORT or https://HOST:PORT";
 
 /// No problem quotes the text: a password can stand anywhere in a wrong URL.
 fn endpoint(text: &str) -> Result<String, String> {
@@ -295,15 +295,17 @@ fn endpoint(text: &str) -> Result<String, String> {
         let (_, port) = rest.trim_end_matches('/').rsplit_once(':').unwrap_or_default();
         !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit())
     };
-    let is_tcp = |url: &Url| matches!(url.target, Target::Tcp { .. });
+    let is_tcp = |url: &UpstreamUrl| matches!(url.target, UpstreamTarget::Tcp { .. });
     match HttpUrl::parse(text).ok().filter(is_tcp) {
         Some(url) if has_port() => Ok(url.to_string()),
-        Some(_) => Err(format!("the URL has no port; etcd's is usually 2379; {RIGHT}")),
+        Some(_) => Err(format!(
+            "the URL has no port; etcd's is usually 2379; {ENDPOINT_HINT}"
+        )),
         None if text.contains('@') => Err(format!(
-            "the URL of a member can't have a user or a password; use store.username and store.password_file; {RIGHT}"
+            "the URL of a member can't have a user or a password; use store.username and store.password_file; {ENDPOINT_HINT}"
         )),
         None => Err(format!(
-            "this is not the URL of one member of etcd; {RIGHT}, each as an entry of its own"
+            "this is not the URL of one member of etcd; {ENDPOINT_HINT}, each as an entry of its own"
         )),
     }
 }
@@ -311,7 +313,7 @@ fn endpoint(text: &str) -> Result<String, String> {
 /// A prefix ends with a slash. Without it, `/gate` would also be the beginning of all keys below `/gate2/`.
 fn prefix(text: &str) -> Result<String, String> {
     const BYTES_MAX: usize = 256;
-    let sound = text.len() > 1
+    let is_valid = text.len() > 1
         && text.len() <= BYTES_MAX
         && text.starts_with('/')
         && text.ends_with('/')
@@ -322,7 +324,7 @@ fn prefix(text: &str) -> Result<String, String> {
             "{text:?} has a part named mark or audit; below these, another gate with a shorter prefix keeps its marks and its audit trail"
         ));
     }
-    sound.then(|| text.to_owned()).ok_or_else(|| {
+    is_valid.then(|| text.to_owned()).ok_or_else(|| {
         format!("{text:?} is not a prefix; it must start and end with a slash, have a name in between (such as /fencegate/default/), and have at most {BYTES_MAX} bytes")
     })
 }

@@ -22,11 +22,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use super::paths::warning_about;
-use super::reader::{Places, Reader};
+use super::reader::{ConfigReader, KeyPlaces};
 use crate::base::home;
 
 /// The folder of the marks. `places` are those of `store`. `None` means that a problem was reported.
-pub(super) fn choose(reader: &mut Reader, places: &Places, written: PathBuf) -> Option<PathBuf> {
+pub(super) fn choose(reader: &mut ConfigReader, places: &KeyPlaces, written: PathBuf) -> Option<PathBuf> {
     if reader.is_for_client {
         return Some(written);
     }

@@ -1,10 +1,10 @@
 //! Explains why a text is not YAML, in plain words. The reason is nearly always the indentation.
 
-use super::problem::At;
+use super::problem::FilePosition;
 
 /// An indentation that lines may have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Level {
+struct IndentLevel {
     spaces: usize,
     line: usize,
     /// Whether its lines begin with `- `.
@@ -12,7 +12,7 @@ struct Level {
 }
 
 /// Explains the parser's complaint `info` about the text at `at`.
-pub(super) fn explain(text: &str, at: At, info: &str) -> String {
+pub(super) fn explain(text: &str, at: FilePosition, info: &str) -> String {
     let Some(line) = text.lines().nth(at.line - 1) else {
         return format!("this is not YAML: {info}");
     };
@@ -81,7 +81,7 @@ fn wrong_colon(text: &str, number: usize) -> Option<String> {
 
 /// What is wrong with the indentation of the line with this number. `None` if it is right.
 fn wrong_indentation(text: &str, number: usize) -> Option<String> {
-    let mut levels: Vec<Level> = Vec::new();
+    let mut levels: Vec<IndentLevel> = Vec::new();
     // Whether the line before has a key without a value. Then this line may have more spaces.
     let mut opens = true;
     for (index, line) in text.lines().enumerate().take(number) {
@@ -101,7 +101,7 @@ fn wrong_indentation(text: &str, number: usize) -> Option<String> {
         let mut open = |spaces, is_list| {
             let line = index + 1;
             if levels.last().is_none_or(|level| level.spaces < spaces) {
-                levels.push(Level {
+                levels.push(IndentLevel {
                     spaces,
                     line,
                     is_list,
@@ -116,7 +116,7 @@ fn wrong_indentation(text: &str, number: usize) -> Option<String> {
     None
 }
 
-fn misplaced(levels: &[Level], spaces: usize, is_list: bool) -> Option<String> {
+fn misplaced(levels: &[IndentLevel], spaces: usize, is_list: bool) -> Option<String> {
     if let Some(level) = levels.iter().find(|level| level.spaces == spaces) {
         let inner = levels.iter().find(|inner| inner.spaces > spaces);
         return match (level.is_list && !is_list, inner) {
@@ -148,12 +148,12 @@ fn indent(line: &str) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::super::findings::Errors;
+    use super::super::diagnostics::ErrorDiagnostics;
     use super::super::tree;
 
     /// The first complaint about a text, with its line.
     fn complaint(text: &str) -> (usize, String) {
-        let mut found = Errors::default();
+        let mut found = ErrorDiagnostics::default();
         tree::read(text, &mut found);
         let first = found.in_order("f", "problems").remove(0);
         (first.at.unwrap().line, first.message)

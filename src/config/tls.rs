@@ -5,15 +5,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::kinds::Optional;
-use super::paths::file_named;
-use super::reader::{Places, Reader};
-use super::several::SENTINELS_WITH_TLS;
-use super::url::{Target, Url};
+use super::paths::resolve_file_path;
+use super::reader::{ConfigReader, KeyPlaces};
+use super::server_urls::SENTINELS_WITH_TLS;
+use super::url::{UpstreamTarget, UpstreamUrl};
 use super::url_options::{FILES, UrlTls};
 use super::values::{File, Text};
 use crate::base::clock::wall_ms;
-use crate::endpoint::tls::Mode;
-use crate::net::{ClientFiles, ClientTls, ServerFiles, ServerTls, Unfit, Watched};
+use crate::endpoint::tls::DatabaseTlsMode;
+use crate::net::{ClientTls, ClientTlsFiles, ServerTls, ServerTlsFiles, TlsFileError, WatchedFiles};
 use crate::section;
 
 /// The protocols that fencegate offers inside of TLS (ALPN), the best one first. Empty if it offers none.
@@ -49,13 +49,13 @@ section! {
 
 impl ServerTlsKeys {
     /// Reads the files. `None` means that a problem was reported.
-    pub fn load(&self, reader: &mut Reader, alpn: Alpn) -> Option<Arc<ServerTls>> {
-        let files = ServerFiles {
+    pub fn load(&self, reader: &mut ConfigReader, alpn: Alpn) -> Option<Arc<ServerTls>> {
+        let files = ServerTlsFiles {
             cert: self.cert_file.clone(),
             key: self.key_file.clone(),
             client_ca: self.client_ca_file.clone(),
         };
-        let tls = report(reader, &self.places, ServerTls::load(files, alpn))?;
+        let tls = report_file_error(reader, &self.places, ServerTls::load(files, alpn))?;
         warn_if_expired(reader, &self.places, &tls);
         Some(Arc::new(tls))
     }
@@ -65,7 +65,7 @@ impl ClientTlsKeys {
     /// The certificate and its key. The outer `None` means that a problem was reported: only one of them is
     /// set.
     #[allow(clippy::option_option)]
-    pub(super) fn pair(&self, reader: &mut Reader) -> Option<Option<(PathBuf, PathBuf)>> {
+    pub(super) fn pair(&self, reader: &mut ConfigReader) -> Option<Option<(PathBuf, PathBuf)>> {
         let (there, lacks) = match (&self.cert_file, &self.key_file) {
             (Some(cert), Some(key)) => return Some(Some((cert.clone(), key.clone()))),
             (None, None) => return Some(None),
@@ -80,13 +80,13 @@ impl ClientTlsKeys {
     /// reported.
     fn load(
         &self,
-        reader: &mut Reader,
-        above: &Places,
+        reader: &mut ConfigReader,
+        above: &KeyPlaces,
         host: &str,
         alpn: Alpn,
         waives_name: bool,
     ) -> Option<Arc<ClientTls>> {
-        let files = ClientFiles {
+        let files = ClientTlsFiles {
             ca: self.ca_file.clone(),
             pair: self.pair(reader)?,
             // Backends get the oldest of the protocols that clients may speak.
@@ -105,15 +105,15 @@ impl ClientTlsKeys {
         };
         let loaded = match load(files, self.server_name.as_deref().unwrap_or(host)) {
             // The name or the file comes from the URL, so the problem is reported there.
-            Err(unfit)
-                if !self.places.has(unfit.key) && (unfit.key != "ca_file" || self.ca_file.is_some()) =>
+            Err(invalid)
+                if !self.places.has(invalid.key) && (invalid.key != "ca_file" || self.ca_file.is_some()) =>
             {
-                reader.problem_at_value(above, "url", &unfit.what);
+                reader.problem_at_value(above, "url", &invalid.what);
                 return None;
             }
             loaded => loaded,
         };
-        let tls = report(reader, &self.places, loaded)?;
+        let tls = report_file_error(reader, &self.places, loaded)?;
         warn_if_expired(reader, &self.places, &tls);
         Some(Arc::new(tls))
     }
@@ -122,10 +122,10 @@ impl ClientTlsKeys {
 /// TLS towards the backend at `url`: always for `https://`, and for `tcp://` if the written URL asks for it, or
 /// the key `tls` is there. The map `above` has both keys. The outer `None` means that a problem was reported.
 #[allow(clippy::option_option)]
-pub(super) fn towards(
-    reader: &mut Reader,
-    above: &Places,
-    url: &Url,
+pub(super) fn load_upstream_tls(
+    reader: &mut ConfigReader,
+    above: &KeyPlaces,
+    url: &UpstreamUrl,
     keys: Option<&ClientTlsKeys>,
     alpn: Alpn,
 ) -> Option<Option<Arc<ClientTls>>> {
@@ -140,15 +140,17 @@ pub(super) fn towards(
     let keys = reader.made(above, "url", keys)?;
     let keys = keys.as_ref();
     let by_default = ClientTlsKeys::none(above);
-    if url.names_several() {
+    if url.has_several_servers() {
         return match keys.or((url.scheme == SENTINELS_WITH_TLS).then_some(&by_default)) {
-            Some(keys) => keys.for_several(reader, above, url, alpn, waives_name).map(Some),
+            Some(keys) => keys
+                .load_for_server_list(reader, above, url, alpn, waives_name)
+                .map(Some),
             None => Some(None),
         };
     }
     let (host, keys) = match (&url.target, url.scheme, keys) {
-        (Target::Tcp { host, .. }, "https", None) => (host, &by_default),
-        (Target::Tcp { host, .. }, "https" | "tcp", Some(keys)) => (host, keys),
+        (UpstreamTarget::Tcp { host, .. }, "https", None) => (host, &by_default),
+        (UpstreamTarget::Tcp { host, .. }, "https" | "tcp", Some(keys)) => (host, keys),
         (_, _, None) => return Some(None),
         (_, scheme, Some(_)) => {
             let secure = if scheme == "http" {
@@ -174,18 +176,18 @@ pub(super) fn towards(
 
 impl ClientTlsKeys {
     /// Reads the files for the servers of `url`. Each needs a certificate for its own host, or for `server_name`.
-    pub(super) fn for_several(
+    pub(super) fn load_for_server_list(
         &self,
-        reader: &mut Reader,
-        above: &Places,
-        url: &Url,
+        reader: &mut ConfigReader,
+        above: &KeyPlaces,
+        url: &UpstreamUrl,
         alpn: Alpn,
         waives_name: bool,
     ) -> Option<Arc<ClientTls>> {
         let tls = self.load(
             reader,
             above,
-            url.several()?.hosts.first()?.host()?,
+            url.server_list()?.hosts.first()?.host()?,
             alpn,
             waives_name,
         )?;
@@ -195,7 +197,7 @@ impl ClientTlsKeys {
         })
     }
 
-    pub(super) fn none(above: &Places) -> ClientTlsKeys {
+    pub(super) fn none(above: &KeyPlaces) -> ClientTlsKeys {
         ClientTlsKeys {
             places: above.clone(),
             ca_file: None,
@@ -210,24 +212,25 @@ impl UrlTls {
     /// The keys under `tls`, with what the URL adds. `None` without TLS. The map `above` has both.
     fn keys(
         self,
-        reader: &mut Reader,
-        above: &Places,
+        reader: &mut ConfigReader,
+        above: &KeyPlaces,
         written: Option<&ClientTlsKeys>,
     ) -> Result<Option<ClientTlsKeys>, String> {
-        let part = |is: fn(Mode) -> bool| {
+        let part = |is: fn(DatabaseTlsMode) -> bool| {
             self.modes
                 .iter()
                 .find(|(mode, _)| is(*mode))
                 .map(|(_, part)| &**part)
         };
-        let Some(on) = part(|mode| mode >= Mode::Require).or(written.map(|_| "the key tls")) else {
-            let warning = part(|mode| mode != Mode::Disable).map(|part| {
+        let Some(on) = part(|mode| mode >= DatabaseTlsMode::Require).or(written.map(|_| "the key tls"))
+        else {
+            let warning = part(|mode| mode != DatabaseTlsMode::Disable).map(|part| {
                 format!("{part} leaves TLS open, so fencegate uses none; write sslmode=verify-full or sslmode=disable")
             });
             reader.warn_at_value(above, "url", warning);
             return Ok(None);
         };
-        if let Some(off) = part(|mode| mode == Mode::Disable) {
+        if let Some(off) = part(|mode| mode == DatabaseTlsMode::Disable) {
             return Err(format!(
                 "{off} turns TLS off, and {on} turns it on; leave one out"
             ));
@@ -250,7 +253,7 @@ impl UrlTls {
                     ));
                 }
                 Some(file) if (key, &*file) != ("ca_file", "system") => {
-                    let path = slot.insert(file_named(PathBuf::from(file), reader.home.as_deref())?);
+                    let path = slot.insert(resolve_file_path(PathBuf::from(file), reader.home.as_deref())?);
                     reader.imply(above, &format!("tls.{key}"), path.display().to_string());
                 }
                 Some(_) | None => {}
@@ -267,13 +270,17 @@ impl UrlTls {
     }
 }
 
-pub(super) fn report<T>(reader: &mut Reader, places: &Places, loaded: Result<T, Unfit>) -> Option<T> {
+pub(super) fn report_file_error<T>(
+    reader: &mut ConfigReader,
+    places: &KeyPlaces,
+    loaded: Result<T, TlsFileError>,
+) -> Option<T> {
     loaded
-        .map_err(|unfit| reader.problem_at_value(places, unfit.key, &unfit.what))
+        .map_err(|invalid| reader.problem_at_value(places, invalid.key, &invalid.what))
         .ok()
 }
 
-fn warn_if_expired(reader: &mut Reader, places: &Places, tls: &dyn Watched) {
+fn warn_if_expired(reader: &mut ConfigReader, places: &KeyPlaces, tls: &dyn WatchedFiles) {
     let now = (wall_ms() / 1000).cast_signed();
     if tls.not_after().is_some_and(|not_after| not_after < now) {
         let message = "the certificate has expired; whoever checks it will refuse it";

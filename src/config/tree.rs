@@ -9,36 +9,36 @@ use std::sync::Arc;
 
 use saphyr_parser::{Event, Marker, Parser, ScalarStyle, Span, StrInput};
 
-use super::findings::Errors;
-use super::problem::At;
+use super::diagnostics::ErrorDiagnostics;
+use super::problem::FilePosition;
 use super::syntax;
 
 /// A value and where it stands.
 #[derive(Clone, Debug)]
-pub(super) struct Node {
-    pub(super) at: At,
-    pub(super) value: Value,
+pub(super) struct YamlNode {
+    pub(super) at: FilePosition,
+    pub(super) value: YamlValue,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Value {
+pub(super) enum YamlValue {
     /// A key without a value, or `null`.
     Nothing,
     Text(Arc<str>),
-    List(Arc<[Node]>),
-    Map(Arc<[Entry]>),
+    List(Arc<[YamlNode]>),
+    Map(Arc<[YamlEntry]>),
     /// A problem was reported already.
     Bad,
 }
 
-impl Node {
+impl YamlNode {
     /// Each single value is a text.
     pub(super) fn as_json(&self) -> serde_json::Value {
         match &self.value {
-            Value::Nothing | Value::Bad => serde_json::Value::Null,
-            Value::Text(text) => (**text).into(),
-            Value::List(items) => items.iter().map(Node::as_json).collect(),
-            Value::Map(entries) => entries
+            YamlValue::Nothing | YamlValue::Bad => serde_json::Value::Null,
+            YamlValue::Text(text) => (**text).into(),
+            YamlValue::List(items) => items.iter().map(YamlNode::as_json).collect(),
+            YamlValue::Map(entries) => entries
                 .iter()
                 .map(|entry| (&*entry.key, entry.node.as_json()))
                 .collect(),
@@ -48,25 +48,25 @@ impl Node {
 
 /// One key of a map.
 #[derive(Clone, Debug)]
-pub(super) struct Entry {
+pub(super) struct YamlEntry {
     pub(super) key: Arc<str>,
-    pub(super) at: At,
-    pub(super) node: Node,
+    pub(super) at: FilePosition,
+    pub(super) node: YamlNode,
 }
 
 /// A problem after which the text can't be read on.
-type Fatal = (At, String);
+type FatalYamlError = (FilePosition, String);
 
 /// Reads a default. All its nodes get the place of the map that lacks the key.
-pub(super) fn implied(text: &str, at: At) -> Node {
-    fn place(node: &mut Node, at: At) {
+pub(super) fn parse_default(text: &str, at: FilePosition) -> YamlNode {
+    fn place(node: &mut YamlNode, at: FilePosition) {
         node.at = at;
         match &mut node.value {
-            Value::List(items) => Arc::make_mut(items).iter_mut().for_each(|item| place(item, at)),
-            Value::Map(entries) => Arc::make_mut(entries)
+            YamlValue::List(items) => Arc::make_mut(items).iter_mut().for_each(|item| place(item, at)),
+            YamlValue::Map(entries) => Arc::make_mut(entries)
                 .iter_mut()
                 .for_each(|entry| place(&mut entry.node, at)),
-            Value::Nothing | Value::Text(_) | Value::Bad => {}
+            YamlValue::Nothing | YamlValue::Text(_) | YamlValue::Bad => {}
         }
     }
     // Each rule has several defaults, and most are one word, which needs no parser.
@@ -75,27 +75,27 @@ pub(super) fn implied(text: &str, at: At) -> Node {
         .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
     {
         let value = scalar(text, ScalarStyle::Plain);
-        return Node { at, value };
+        return YamlNode { at, value };
     }
-    let mut node = read(text, &mut Errors::default()).expect("a default is YAML");
+    let mut node = read(text, &mut ErrorDiagnostics::default()).expect("a default is YAML");
     place(&mut node, at);
     node
 }
 
 /// Reads a text. There is no tree if the text is not YAML, or too large.
-pub(super) fn read(text: &str, found: &mut Errors) -> Option<Node> {
+pub(super) fn read(text: &str, found: &mut ErrorDiagnostics) -> Option<YamlNode> {
     read_needing(text, "version and listeners", found)
 }
 
 /// The same for another file than the gate's. An empty one is told to need `keys`.
-pub(super) fn read_needing(text: &str, keys: &str, found: &mut Errors) -> Option<Node> {
+pub(super) fn read_needing(text: &str, keys: &str, found: &mut ErrorDiagnostics) -> Option<YamlNode> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut reader = TreeReader {
         text,
         parser: Parser::new_from_str(text),
         end: end_of(text),
         anchors: HashMap::new(),
-        size: Size::default(),
+        size: TreeSize::default(),
         found,
     };
     let root = check_punctuation(text).and_then(|()| reader.document(keys));
@@ -106,23 +106,23 @@ struct TreeReader<'t> {
     text: &'t str,
     parser: Parser<'t, StrInput<'t>>,
     /// The last place of the text. If the last line has no line feed, the parser counts one line too many.
-    end: At,
-    anchors: HashMap<usize, (Node, Size)>,
+    end: FilePosition,
+    anchors: HashMap<usize, (YamlNode, TreeSize)>,
     /// The size of all that was read.
-    size: Size,
-    found: &'t mut Errors,
+    size: TreeSize,
+    found: &'t mut ErrorDiagnostics,
 }
 
 /// The size of a tree, with aliases counted in full.
 #[derive(Clone, Copy, Default)]
-struct Size {
+struct TreeSize {
     nodes: usize,
     bytes: usize,
 }
 
 impl<'t> TreeReader<'t> {
     /// Reads the one document. Empty ones, as a lone `---` makes them, don't count.
-    fn document(&mut self, keys: &str) -> Result<Node, Fatal> {
+    fn document(&mut self, keys: &str) -> Result<YamlNode, FatalYamlError> {
         let (mut root, mut start) = (None, self.end);
         loop {
             match self.next()? {
@@ -132,7 +132,8 @@ impl<'t> TreeReader<'t> {
                     let message = format!("the file is empty; it needs at least {keys}");
                     return root.ok_or_else(|| (self.place(span.start), message));
                 }
-                (Event::Scalar(text, style, ..), _) if matches!(scalar(&text, style), Value::Nothing) => {}
+                (Event::Scalar(text, style, ..), _) if matches!(scalar(&text, style), YamlValue::Nothing) => {
+                }
                 _ if root.is_some() => {
                     let message = "a second document starts here; a configuration is one document";
                     return Err((start, message.into()));
@@ -142,7 +143,7 @@ impl<'t> TreeReader<'t> {
         }
     }
 
-    fn next(&mut self) -> Result<(Event<'t>, Span), Fatal> {
+    fn next(&mut self) -> Result<(Event<'t>, Span), FatalYamlError> {
         match self.parser.next_event() {
             Some(Ok(event)) => Ok(event),
             Some(Err(error)) => {
@@ -153,7 +154,7 @@ impl<'t> TreeReader<'t> {
         }
     }
 
-    fn node(&mut self, event: Event<'t>, span: Span, depth: usize) -> Result<Node, Fatal> {
+    fn node(&mut self, event: Event<'t>, span: Span, depth: usize) -> Result<YamlNode, FatalYamlError> {
         let (at, before) = (self.place(span.start), self.size);
         if depth > DEPTH_MAX {
             return Err((at, format!("more than {DEPTH_MAX} levels are nested here")));
@@ -167,43 +168,44 @@ impl<'t> TreeReader<'t> {
                 return Err((at, format!("fencegate does not understand this YAML ({other:?})")));
             }
         };
-        let bytes = if let Value::Text(text) = &value {
+        let bytes = if let YamlValue::Text(text) = &value {
             text.len()
         } else {
             0
         };
-        self.count(Size { nodes: 1, bytes }, at)?;
+        self.count(TreeSize { nodes: 1, bytes }, at)?;
         if let Some(tag) = tag {
             self.found
                 .add(at, format!("the tag {tag} is not allowed; write the value alone"));
         }
-        let node = Node { at, value };
+        let node = YamlNode { at, value };
         if anchor != 0 {
             let (nodes, bytes) = (self.size.nodes - before.nodes, self.size.bytes - before.bytes);
-            self.anchors.insert(anchor, (node.clone(), Size { nodes, bytes }));
+            self.anchors
+                .insert(anchor, (node.clone(), TreeSize { nodes, bytes }));
         }
         Ok(node)
     }
 
-    fn list(&mut self, depth: usize) -> Result<Value, Fatal> {
+    fn list(&mut self, depth: usize) -> Result<YamlValue, FatalYamlError> {
         let mut items = Vec::new();
         loop {
             match self.next()? {
-                (Event::SequenceEnd, _) => return Ok(Value::List(items.into())),
+                (Event::SequenceEnd, _) => return Ok(YamlValue::List(items.into())),
                 (event, span) => items.push(self.node(event, span, depth + 1)?),
             }
         }
     }
 
-    fn map(&mut self, depth: usize) -> Result<Value, Fatal> {
-        let (mut map, mut merge) = (Entries::default(), None);
+    fn map(&mut self, depth: usize) -> Result<YamlValue, FatalYamlError> {
+        let (mut map, mut merge) = (YamlMapBuilder::default(), None);
         loop {
             let (event, span) = match self.next()? {
                 (Event::MappingEnd, _) => break,
                 other => other,
             };
             let is_merge = matches!(&event, Event::Scalar(text, ScalarStyle::Plain, ..) if text == "<<");
-            let Node { at, value } = self.node(event, span, depth + 1)?;
+            let YamlNode { at, value } = self.node(event, span, depth + 1)?;
             let (event, span) = self.next()?;
             let node = self.node(event, span, depth + 1)?;
             match value {
@@ -212,8 +214,8 @@ impl<'t> TreeReader<'t> {
                     self.found.add(at, message.into());
                 }
                 _ if is_merge => merge = Some((at, node)),
-                Value::Text(key) => {
-                    let entry = Entry { key, at, node };
+                YamlValue::Text(key) => {
+                    let entry = YamlEntry { key, at, node };
                     if let Some(first) = map.add(&entry) {
                         let message =
                             format!("the key {:?} is here twice; the first is at {first}", entry.key);
@@ -226,18 +228,18 @@ impl<'t> TreeReader<'t> {
         if let Some((at, node)) = merge {
             self.merge(&mut map, at, &node);
         }
-        Ok(Value::Map(map.all.into()))
+        Ok(YamlValue::Map(map.all.into()))
     }
 
     /// Adds the keys of the maps behind the `<<` at `at`. The map's own keys win, and then the earlier map's.
     /// A merged key keeps its place, so that a problem points to the line that has to change.
-    fn merge(&mut self, map: &mut Entries, at: At, merged: &Node) {
+    fn merge(&mut self, map: &mut YamlMapBuilder, at: FilePosition, merged: &YamlNode) {
         let sources = match &merged.value {
-            Value::List(nodes) => nodes,
+            YamlValue::List(nodes) => nodes,
             _ => std::slice::from_ref(merged),
         };
         for source in sources {
-            let Value::Map(entries) = &source.value else {
+            let YamlValue::Map(entries) = &source.value else {
                 let message =
                     "<< merges maps only; write <<: *name or <<: [*a, *b], with anchors that stand on maps";
                 return self.found.add(at, message.into());
@@ -248,7 +250,7 @@ impl<'t> TreeReader<'t> {
         }
     }
 
-    fn alias(&mut self, id: usize, at: At, depth: usize) -> Result<Node, Fatal> {
+    fn alias(&mut self, id: usize, at: FilePosition, depth: usize) -> Result<YamlNode, FatalYamlError> {
         let anchor = self.anchors.get(&id).cloned();
         let (node, size) =
             anchor.ok_or_else(|| (at, "this alias is inside of its own anchor".to_string()))?;
@@ -263,40 +265,40 @@ impl<'t> TreeReader<'t> {
         Ok(node)
     }
 
-    fn place(&self, marker: Marker) -> At {
-        let at = At {
+    fn place(&self, marker: Marker) -> FilePosition {
+        let at = FilePosition {
             line: marker.line().max(1),
             column: marker.col() + 1,
         };
         at.min(self.end)
     }
 
-    fn count(&mut self, more: Size, at: At) -> Result<(), Fatal> {
+    fn count(&mut self, more: TreeSize, at: FilePosition) -> Result<(), FatalYamlError> {
         self.size.nodes += more.nodes;
         self.size.bytes += more.bytes;
         let limit = match self.size {
-            Size { nodes, .. } if nodes > NODES_MAX => format!("{NODES_MAX} values"),
-            Size { bytes, .. } if bytes > TEXT_MIB_MAX << 20 => format!("{TEXT_MIB_MAX} MiB of text"),
-            Size { .. } => return Ok(()),
+            TreeSize { nodes, .. } if nodes > NODES_MAX => format!("{NODES_MAX} values"),
+            TreeSize { bytes, .. } if bytes > TEXT_MIB_MAX << 20 => format!("{TEXT_MIB_MAX} MiB of text"),
+            TreeSize { .. } => return Ok(()),
         };
-        let cure = "use fewer aliases, or smaller anchors";
+        let hint = "use fewer aliases, or smaller anchors";
         Err((
             at,
-            format!("the configuration has more than {limit}, aliases counted in full; {cure}"),
+            format!("the configuration has more than {limit}, aliases counted in full; {hint}"),
         ))
     }
 }
 
 /// The entries of a map while it is read.
 #[derive(Default)]
-struct Entries {
-    all: Vec<Entry>,
-    places: HashMap<Arc<str>, At>,
+struct YamlMapBuilder {
+    all: Vec<YamlEntry>,
+    places: HashMap<Arc<str>, FilePosition>,
 }
 
-impl Entries {
+impl YamlMapBuilder {
     /// Adds the entry. If its key is there already, it gives the place of that one instead.
-    fn add(&mut self, entry: &Entry) -> Option<At> {
+    fn add(&mut self, entry: &YamlEntry) -> Option<FilePosition> {
         let first = self.places.get(&entry.key).copied();
         if first.is_none() {
             self.places.insert(Arc::clone(&entry.key), entry.at);
@@ -312,7 +314,7 @@ const NODES_MAX: usize = 2_000_000;
 pub(super) const TEXT_MIB_MAX: usize = 32;
 
 /// The parser may keep a whole `[…]` or `{…}` in memory before it gives the first value that could be counted.
-fn check_punctuation(text: &str) -> Result<(), Fatal> {
+fn check_punctuation(text: &str) -> Result<(), FatalYamlError> {
     const MARKS_MAX: usize = 1 << 20;
     let mut marks = text.match_indices([',', ':', '[', '{', '?', '&', '*', '!']);
     match marks.nth(MARKS_MAX) {
@@ -326,28 +328,28 @@ fn check_punctuation(text: &str) -> Result<(), Fatal> {
     }
 }
 
-fn scalar(text: &str, style: ScalarStyle) -> Value {
+fn scalar(text: &str, style: ScalarStyle) -> YamlValue {
     match text {
-        "" | "~" | "null" | "Null" | "NULL" if style == ScalarStyle::Plain => Value::Nothing,
-        text => Value::Text(text.into()),
+        "" | "~" | "null" | "Null" | "NULL" if style == ScalarStyle::Plain => YamlValue::Nothing,
+        text => YamlValue::Text(text.into()),
     }
 }
 
 /// How many levels are below this node.
-fn height(node: &Node) -> usize {
+fn height(node: &YamlNode) -> usize {
     let below = match &node.value {
-        Value::List(items) => items.iter().map(height).max(),
-        Value::Map(entries) => entries.iter().map(|entry| height(&entry.node)).max(),
-        Value::Nothing | Value::Text(_) | Value::Bad => None,
+        YamlValue::List(items) => items.iter().map(height).max(),
+        YamlValue::Map(entries) => entries.iter().map(|entry| height(&entry.node)).max(),
+        YamlValue::Nothing | YamlValue::Text(_) | YamlValue::Bad => None,
     };
     below.map_or(0, |below| below + 1)
 }
 
 /// The place behind the last character.
-pub(super) fn end_of(text: &str) -> At {
+pub(super) fn end_of(text: &str) -> FilePosition {
     let text = text.replace("\r\n", "\n");
     let last = text.rsplit(['\r', '\n']).next().unwrap_or_default();
-    At {
+    FilePosition {
         line: text.matches(['\r', '\n']).count() + 1,
         column: last.chars().count() + 1,
     }

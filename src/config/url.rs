@@ -3,27 +3,27 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use super::key::Scalar;
-use super::reader::{Item, Reader};
-use super::shape::Form;
-use super::url_error::{SOCKET_PATH_MAX, Spelling, UpstreamError};
+use super::key::ScalarKind;
+use super::reader::{ConfigItem, ConfigReader};
+use super::shape::ScalarForm;
+use super::url_error::{SOCKET_PATH_MAX, UpstreamUrlError, UrlSyntaxHint};
 use crate::base::home;
-use crate::base::url::{Host, Parts, has_secret_inside};
+use crate::base::url::{UrlHost, UrlParts, has_secret_inside};
 use crate::endpoint::SCHEMES;
 use crate::scalars;
 
 /// Where a backend is.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Url {
+pub struct UpstreamUrl {
     /// `http`, `https`, `tcp` or `unix`. Several servers have another one, such as `postgres`.
     pub scheme: &'static str,
     /// The address.
-    pub target: Target,
+    pub target: UpstreamTarget,
 }
 
 /// The address of a backend.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Target {
+pub enum UpstreamTarget {
     /// A port of a machine.
     Tcp {
         /// A name or an address, without brackets.
@@ -38,29 +38,31 @@ pub enum Target {
     },
 }
 
-impl fmt::Display for Url {
+impl fmt::Display for UpstreamUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = self.scheme;
         match &self.target {
-            Target::Tcp { host, port: 0 } => write!(f, "{scheme}://{host}"),
-            Target::Tcp { host, port } if host.contains(':') => write!(f, "{scheme}://[{host}]:{port}"),
-            Target::Tcp { host, port } => write!(f, "{scheme}://{host}:{port}"),
-            Target::Unix { path } => write!(f, "{scheme}:{}", path.display()),
+            UpstreamTarget::Tcp { host, port: 0 } => write!(f, "{scheme}://{host}"),
+            UpstreamTarget::Tcp { host, port } if host.contains(':') => {
+                write!(f, "{scheme}://[{host}]:{port}")
+            }
+            UpstreamTarget::Tcp { host, port } => write!(f, "{scheme}://{host}:{port}"),
+            UpstreamTarget::Unix { path } => write!(f, "{scheme}:{}", path.display()),
         }
     }
 }
 
 scalars! {
     /// The URL of a backend that speaks HTTP.
-    HttpUrl(Url): "a URL", "URLs", Form::Like("(https?://|unix:).+"), http => at_home::<HttpUrl>;
+    HttpUrl(UpstreamUrl): "a URL", "URLs", ScalarForm::Like("(https?://|unix:).+"), http => parse_with_home::<HttpUrl>;
     /// The URL of a backend of another protocol. It always has a port.
-    TcpUrl(Url): "a URL", "URLs", Form::Like("(tcp://|unix:).+"), tcp => at_home::<TcpUrl>;
+    TcpUrl(UpstreamUrl): "a URL", "URLs", ScalarForm::Like("(tcp://|unix:).+"), tcp => parse_with_home::<TcpUrl>;
 }
 
 /// Reads a URL that may be `unix:~/PATH`.
-pub(super) fn at_home<S: Scalar>(
-    reader: &mut Reader,
-    item: &Item<'_>,
+pub(super) fn parse_with_home<S: ScalarKind>(
+    reader: &mut ConfigReader,
+    item: &ConfigItem<'_>,
     text: &str,
 ) -> Result<S::Value, String> {
     let path = text.strip_prefix("unix:").map(Path::new);
@@ -68,46 +70,50 @@ pub(super) fn at_home<S: Scalar>(
         return S::parse(text);
     };
     let url = format!("unix:{}", path?.display());
-    S::parse(&url).inspect(|_| reader.respell(item, url))
+    S::parse(&url).inspect(|_| reader.set_canonical_spelling(item, url))
 }
 
-fn http(text: &str) -> Result<Url, String> {
-    read(text, &[("http", 80), ("https", 443)], Spelling::Http).map_err(|error| error.to_string())
+fn http(text: &str) -> Result<UpstreamUrl, String> {
+    read(text, &[("http", 80), ("https", 443)], UrlSyntaxHint::Http).map_err(|error| error.to_string())
 }
 
-fn tcp(text: &str) -> Result<Url, String> {
-    read(text, &[("tcp", 0)], Spelling::Tcp).map_err(|error| error.to_string())
+fn tcp(text: &str) -> Result<UpstreamUrl, String> {
+    read(text, &[("tcp", 0)], UrlSyntaxHint::Tcp).map_err(|error| error.to_string())
 }
 
 /// Reads a URL with one of these schemes. Each scheme has its default port, or 0 if a port is required.
-fn read(text: &str, schemes: &[(&'static str, u16)], right: Spelling) -> Result<Url, UpstreamError> {
+fn read(
+    text: &str,
+    schemes: &[(&'static str, u16)],
+    right: UrlSyntaxHint,
+) -> Result<UpstreamUrl, UpstreamUrlError> {
     if let Some(path) = text.strip_prefix("unix:") {
         let has_options = path.contains('?') && path.contains('=') || has_secret_inside(path);
         if has_options && !Path::new(path).exists() {
-            return Err(UpstreamError::SocketOptions { right });
+            return Err(UpstreamUrlError::SocketOptions { right });
         }
-        let path = socket_path(path).ok_or(UpstreamError::SocketPath { right })?;
-        return Ok(Url {
+        let path = socket_path(path).ok_or(UpstreamUrlError::SocketPath { right })?;
+        return Ok(UpstreamUrl {
             scheme: "unix",
-            target: Target::Unix { path },
+            target: UpstreamTarget::Unix { path },
         });
     }
     let unknown = || wrong_scheme(text, schemes[0].0, right);
-    let parts = Parts::split(text).ok_or_else(unknown)?;
+    let parts = UrlParts::split(text).ok_or_else(unknown)?;
     let is_named = |(scheme, _): &(&str, u16)| scheme.eq_ignore_ascii_case(parts.scheme);
     let (scheme, default_port) = schemes.iter().copied().find(is_named).ok_or_else(unknown)?;
     if text.contains('@') {
-        return Err(UpstreamError::Login { right });
+        return Err(UpstreamUrlError::Login { right });
     }
     if !matches!(parts.rest, "" | "/") {
-        return Err(UpstreamError::Path { right });
+        return Err(UpstreamUrlError::Path { right });
     }
-    let target = target(parts.hosts, default_port).ok_or(UpstreamError::WrongHost { right })?;
-    Ok(Url { scheme, target })
+    let target = target(parts.hosts, default_port).ok_or(UpstreamUrlError::WrongHost { right })?;
+    Ok(UpstreamUrl { scheme, target })
 }
 
 /// The listener's protocol for this scheme, whether it has TLS, and its usual port or 0.
-pub(super) fn scheme_of(parts: &Parts<'_>) -> Option<(&'static str, bool, u16)> {
+pub(super) fn scheme_of(parts: &UrlParts<'_>) -> Option<(&'static str, bool, u16)> {
     let family = parts.family();
     let (_, protocol, has_tls, port) = SCHEMES
         .into_iter()
@@ -116,40 +122,40 @@ pub(super) fn scheme_of(parts: &Parts<'_>) -> Option<(&'static str, bool, u16)> 
 }
 
 /// The problem of a URL whose scheme is not for the protocol `own`.
-pub(super) fn wrong_scheme(text: &str, own: &str, right: Spelling) -> UpstreamError {
-    match Parts::split(text).as_ref().and_then(scheme_of) {
-        Some((other, ..)) if other != own => UpstreamError::OtherProtocol { other, right },
-        _ => UpstreamError::UnknownScheme { right },
+pub(super) fn wrong_scheme(text: &str, own: &str, right: UrlSyntaxHint) -> UpstreamUrlError {
+    match UrlParts::split(text).as_ref().and_then(scheme_of) {
+        Some((other, ..)) if other != own => UpstreamUrlError::OtherProtocol { other, right },
+        _ => UpstreamUrlError::UnknownScheme { right },
     }
 }
 
 /// `/run/store.sock`, also as `///run/store.sock`: a URL with an empty host.
 fn socket_path(text: &str) -> Option<PathBuf> {
     let path = if text.starts_with("///") { &text[2..] } else { text };
-    let sound = path.starts_with('/')
+    let is_valid = path.starts_with('/')
         && !path.starts_with("//")
         && !path.ends_with('/')
         && path.len() <= SOCKET_PATH_MAX
         && !path.contains('\0');
-    sound.then(|| PathBuf::from(path))
+    is_valid.then(|| PathBuf::from(path))
 }
 
 /// One host in its plainest spelling.
-pub(super) fn target(text: &str, default_port: u16) -> Option<Target> {
-    let Host { name: host, port } = Host::read(text)?;
+pub(super) fn target(text: &str, default_port: u16) -> Option<UpstreamTarget> {
+    let UrlHost { name: host, port } = UrlHost::read(text)?;
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
-    let sound = !host.is_empty()
+    let is_valid = !host.is_empty()
         && text.bytes().all(is_plain)
         && port.map_or(!text.ends_with(':'), |port| text.ends_with(&format!(":{port}")))
         && host.contains(':') == text.starts_with('[')
         && !host.contains(['[', ']']);
     let port = port.unwrap_or(default_port);
-    (sound && port != 0).then_some(Target::Tcp { host, port })
+    (is_valid && port != 0).then_some(UpstreamTarget::Tcp { host, port })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Target, http, tcp};
+    use super::{UpstreamTarget, http, tcp};
 
     #[test]
     fn urls_are_read_exactly() {
@@ -195,7 +201,7 @@ mod tests {
         let host = "::1".to_owned();
         assert_eq!(
             tcp("tcp://[::1]:82").unwrap().target,
-            Target::Tcp { host, port: 82 }
+            UpstreamTarget::Tcp { host, port: 82 }
         );
         assert_eq!(tcp("tcp://db:5432").unwrap().to_string(), "tcp://db:5432");
         for bad in [

@@ -5,25 +5,28 @@ use std::fmt;
 use crate::endpoint::options::OptionError;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum UpstreamError {
+pub(super) enum UpstreamUrlError {
     #[error("the URL of a Unix socket can't have options or a password; {right}")]
-    SocketOptions { right: Spelling },
+    SocketOptions { right: UrlSyntaxHint },
     #[error(
         "this is not a Unix socket: its path must be absolute and have at most {SOCKET_PATH_MAX} bytes; {right}"
     )]
-    SocketPath { right: Spelling },
+    SocketPath { right: UrlSyntaxHint },
     #[error("the store's URL can't have a user or a password; {right}")]
-    Login { right: Spelling },
+    Login { right: UrlSyntaxHint },
     #[error(
         "the store's URL has a path or a query, but fencegate does not change the paths of requests; {right}"
     )]
-    Path { right: Spelling },
+    Path { right: UrlSyntaxHint },
     #[error("this is not the URL of a store; {right}")]
-    WrongHost { right: Spelling },
+    WrongHost { right: UrlSyntaxHint },
     #[error("the store's URL must start with a known scheme; {right}")]
-    UnknownScheme { right: Spelling },
+    UnknownScheme { right: UrlSyntaxHint },
     #[error("the URL's scheme is for another protocol; give the listener protocol: {other}, or {right}")]
-    OtherProtocol { other: &'static str, right: Spelling },
+    OtherProtocol {
+        other: &'static str,
+        right: UrlSyntaxHint,
+    },
     #[error(
         "the URL names several hosts or a cluster; give each node a listener of its own, or name Sentinels as {SENTINELS}"
     )]
@@ -31,7 +34,7 @@ pub(super) enum UpstreamError {
     #[error("the store's URL can't have a fragment; remove the # and what follows it")]
     Fragment,
     #[error("after the hosts, only the name of a database can stand; {right}/DATABASE")]
-    PathAfterHosts { right: Spelling },
+    PathAfterHosts { right: UrlSyntaxHint },
     #[error(
         "the store's URL names a database, but each client chooses its own; remove the path here, and keep it \
             in the URL with which the application reaches the gate"
@@ -51,22 +54,22 @@ pub(super) enum UpstreamError {
     #[error("the store's URL can't have a user or a password{}; clients log in with their own. For the gate's login, use the keys {keys}",
  if *is_option { ", also not as an option" } else { "" })]
     ClientLogin { is_option: bool, keys: &'static str },
-    #[error("the option {name:?} can't be used as it is written; {cure}")]
-    UnusableOption { name: String, cure: &'static str },
+    #[error("the option {name:?} can't be used as it is written; {hint}")]
+    UnusableOption { name: String, hint: &'static str },
     #[error(transparent)]
     Option(#[from] OptionError),
 }
 
 /// The right way to write a URL. The names are those of a listener's protocol.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Spelling {
+pub(super) enum UrlSyntaxHint {
     Http,
     Tcp,
     OneOrSeveral(&'static str),
     Several(&'static str),
 }
 
-impl fmt::Display for Spelling {
+impl fmt::Display for UrlSyntaxHint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let several = |protocol| match protocol {
             "redis" => SENTINELS.to_owned(),
@@ -74,12 +77,12 @@ impl fmt::Display for Spelling {
         };
         f.write_str("write it as ")?;
         match *self {
-            Spelling::Http => f.write_str("http://HOST:PORT, https://HOST:PORT or unix:/PATH"),
-            Spelling::Tcp => f.write_str("tcp://HOST:PORT or unix:/PATH"),
-            Spelling::OneOrSeveral(own) => {
+            UrlSyntaxHint::Http => f.write_str("http://HOST:PORT, https://HOST:PORT or unix:/PATH"),
+            UrlSyntaxHint::Tcp => f.write_str("tcp://HOST:PORT or unix:/PATH"),
+            UrlSyntaxHint::OneOrSeveral(own) => {
                 write!(f, "tcp://HOST:PORT, {own}://HOST, unix:/PATH or {}", several(own))
             }
-            Spelling::Several(own) => f.write_str(&several(own)),
+            UrlSyntaxHint::Several(own) => f.write_str(&several(own)),
         }
     }
 }

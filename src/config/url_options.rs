@@ -1,18 +1,18 @@
 //! The login and the options in the URL of Redis or of a database. Those for TLS stand for the keys under
 //! `upstream.tls`. All others are refused by their names. No problem quotes a value, which may be a password.
 
-use super::url_error::UpstreamError;
+use super::url_error::UpstreamUrlError;
 use crate::base::percent::decoded;
-use crate::base::url::{Parts, has_secret_inside, is_secret};
-use crate::endpoint::options::{Options, Setting, flag, plain};
-use crate::endpoint::tls::Mode;
+use crate::base::url::{UrlParts, has_secret_inside, is_secret};
+use crate::endpoint::options::{UrlOption, UrlOptions, flag, normalize};
+use crate::endpoint::tls::DatabaseTlsMode;
 use crate::endpoint::{AS_LIBPQ, CHECKS_NAME, waives_name};
 
 /// What a URL says about TLS.
 #[derive(Debug, Default)]
 pub(super) struct UrlTls {
     /// Each mode, with the part of the URL that asks for it.
-    pub(super) modes: Vec<(Mode, String)>,
+    pub(super) modes: Vec<(DatabaseTlsMode, String)>,
     /// In the order of [`FILES`].
     pub(super) files: [Option<String>; 3],
     /// The host, if `hostaddr` has taken its place.
@@ -37,32 +37,35 @@ pub(super) const FILES: [(&str, &str); 3] = [
 ];
 
 /// The decoded options of a URL without a login. `keys` are those of the gate's own login.
-pub(super) fn without_login(parts: &Parts<'_>, keys: &'static str) -> Result<Options, UpstreamError> {
+pub(super) fn without_login(
+    parts: &UrlParts<'_>,
+    keys: &'static str,
+) -> Result<UrlOptions, UpstreamUrlError> {
     let text =
         |part: &str| decoded(part).map_or(part.into(), |bytes| String::from_utf8_lossy(&bytes).into_owned());
     let options = parts
         .options()
-        .map(|(name, value)| Setting::new(&text(name), &text(value)));
-    let options = Options(options.collect());
-    let is_login = |one: &Setting| is_secret(&one.name) || one.is_named("user username pass");
+        .map(|(name, value)| UrlOption::new(&text(name), &text(value)));
+    let options = UrlOptions(options.collect());
+    let is_login = |one: &UrlOption| is_secret(&one.name) || one.is_named("user username pass");
     let is_option = if !parts.login.is_empty() || parts.rest.contains('@') {
         false
     } else if options.find("sslpassword").is_some() {
-        return Err(UpstreamError::Passphrase);
+        return Err(UpstreamUrlError::Passphrase);
     } else if options.0.iter().any(is_login) || has_secret_inside(&text(parts.rest)) {
         true
     } else {
         return Ok(options);
     };
-    Err(UpstreamError::ClientLogin { is_option, keys })
+    Err(UpstreamUrlError::ClientLogin { is_option, keys })
 }
 
 /// Why the gate doesn't use this option, and what to do.
-pub(super) fn refusal(option: &Setting) -> UpstreamError {
+pub(super) fn refusal(option: &UrlOption) -> UpstreamUrlError {
     let is_about_tls = ["ssl", "tls", "cert", "verify", "store"]
         .iter()
         .any(|word| option.name.contains(word));
-    let cure = match &*option.name {
+    let hint = match &*option.name {
         "connecttimeout" | "socketconnecttimeout" => "use the key connect_timeout",
         "host" | "port" | "hostaddr" | "socket" | "unixsock" | "unixsocket" => {
             "write HOST:PORT after the ://, or a socket as unix:/PATH"
@@ -77,12 +80,12 @@ pub(super) fn refusal(option: &Setting) -> UpstreamError {
         .written_name
         .split(|sign: char| !sign.is_ascii_alphanumeric() && !"-_.".contains(sign));
     let name: String = name.take(1).collect();
-    UpstreamError::UnusableOption { name, cure }
+    UpstreamUrlError::UnusableOption { name, hint }
 }
 
 impl UrlTls {
     /// Takes the options that the gate can follow.
-    pub(super) fn take(options: &mut Options) -> Result<UrlTls, UpstreamError> {
+    pub(super) fn take(options: &mut UrlOptions) -> Result<UrlTls, UpstreamUrlError> {
         let mut tls = UrlTls {
             waives_name: waives_name(options),
             ..UrlTls::default()
@@ -93,7 +96,7 @@ impl UrlTls {
         }
         for option in &options.0 {
             let is_file = !option.value.is_empty() && FILES.iter().any(|(_, names)| option.is_named(names));
-            let mode = mode_of(option).or(is_file.then_some(Mode::Require));
+            let mode = mode_of(option).or(is_file.then_some(DatabaseTlsMode::Require));
             tls.modes
                 .extend(mode.map(|mode| (mode, format!("the option {}", option.written_name))));
         }
@@ -106,16 +109,16 @@ impl UrlTls {
 }
 
 /// `None` also for an option that turns the check of the certificate off.
-fn mode_of(option: &Setting) -> Option<Mode> {
-    let value = plain(&option.value);
+fn mode_of(option: &UrlOption) -> Option<DatabaseTlsMode> {
+    let value = normalize(&option.value);
     let mode = match flag(&value) {
-        Some(true) => Mode::Require,
-        Some(false) => Mode::Disable,
+        Some(true) => DatabaseTlsMode::Require,
+        Some(false) => DatabaseTlsMode::Disable,
         None if ["noverify", "skipverify", "trust"].contains(&&*value) => return None,
-        None => Mode::read(value.trim_start_matches("cert"))?,
+        None => DatabaseTlsMode::read(value.trim_start_matches("cert"))?,
     };
     let checks =
         "requiressl sslcertreqs sslcheckhostname sslverifycert sslverifyidentity verifyservercertificate";
-    (option.is_named("sslmode ssl usessl tls") || option.is_named(checks) && mode >= Mode::Require)
+    (option.is_named("sslmode ssl usessl tls") || option.is_named(checks) && mode >= DatabaseTlsMode::Require)
         .then_some(mode)
 }

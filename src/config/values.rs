@@ -5,9 +5,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::key::Scalar;
-use super::reader::{Item, Reader};
-use super::shape::Form;
+use super::key::ScalarKind;
+use super::reader::{ConfigItem, ConfigReader};
+use super::shape::ScalarForm;
 use super::units;
 
 /// Declares kinds of single values. Each line has the type that the program gets, the names for one and for
@@ -20,22 +20,22 @@ macro_rules! scalars {
         #[derive(Clone, Copy, Debug)]
         pub struct $name;
 
-        impl $crate::config::Scalar for $name {
+        impl $crate::config::ScalarKind for $name {
             type Value = $value;
             const WHAT: &'static str = $what;
             const SEVERAL: &'static str = $several;
-            const FORM: $crate::config::Form = $form;
+            const FORM: $crate::config::ScalarForm = $form;
 
             fn parse(text: &str) -> Result<$value, String> {
                 $parse(text)
             }
 
             $(fn parse_in(
-                reader: &mut $crate::config::Reader,
-                item: &$crate::config::Item<'_>,
+                reader: &mut $crate::config::ConfigReader,
+                item: &$crate::config::ConfigItem<'_>,
                 text: &str,
             ) -> Result<$value, String> {
-                let parse: fn(&mut $crate::config::Reader, &$crate::config::Item<'_>, &str) -> Result<$value, String> =
+                let parse: fn(&mut $crate::config::ConfigReader, &$crate::config::ConfigItem<'_>, &str) -> Result<$value, String> =
                     $parse_in;
                 parse(reader, item, text)
             })?
@@ -45,40 +45,40 @@ macro_rules! scalars {
 
 scalars! {
     /// A length of time. It can be zero.
-    Span(Duration): "a duration", "durations", Form::Like(units::DURATION), duration => clean_duration::<Span>;
+    Span(Duration): "a duration", "durations", ScalarForm::Like(units::DURATION), duration => clean_duration::<Span>;
     /// A length of time that is more than zero.
-    Positive(Duration): "a duration", "durations", Form::Like(units::DURATION), some_duration => clean_duration::<Positive>;
+    Positive(Duration): "a duration", "durations", ScalarForm::Like(units::DURATION), some_duration => clean_duration::<Positive>;
     /// The size of a head.
-    HeadSize(usize): "a size", "sizes", Form::Number(1 << 10, 1 << 20, units::SIZE), head_size => clean_size;
+    HeadSize(usize): "a size", "sizes", ScalarForm::Number(1 << 10, 1 << 20, units::SIZE), head_size => clean_size;
     /// The size of a budget of memory.
-    MemorySize(usize): "a size", "sizes", Form::Number(1 << 20, 1 << 40, units::SIZE), memory_size => clean_memory_size;
+    MemorySize(usize): "a size", "sizes", ScalarForm::Number(1 << 20, 1 << 40, units::SIZE), memory_size => clean_memory_size;
     /// The size of a body.
-    BodySize(usize): "a size", "sizes", Form::Number(1, 1 << 30, units::SIZE), body_size => clean_body_size;
+    BodySize(usize): "a size", "sizes", ScalarForm::Number(1, 1 << 30, units::SIZE), body_size => clean_body_size;
     /// A whole number from 1 to 1000000.
-    Count(usize): "a number", "numbers", Form::Number(1, 1_000_000, "[0-9]+"), count;
+    Count(usize): "a number", "numbers", ScalarForm::Number(1, 1_000_000, "[0-9]+"), count;
     /// `true` or `false`.
-    Flag(bool): "true or false", "flags", Form::OneOf(&["true", "false"]), flag => clean::<Flag>;
+    Flag(bool): "true or false", "flags", ScalarForm::OneOf(&["true", "false"]), flag => clean::<Flag>;
     /// An address to listen at.
-    Bind(SocketAddr): "IP:PORT", "addresses", Form::Like("[^ ]*:[0-9]+"), bind => clean_bind;
+    Bind(SocketAddr): "IP:PORT", "addresses", ScalarForm::Like("[^ ]*:[0-9]+"), bind => clean_bind;
     /// A name that goes into metrics and logs.
-    Name(String): "a name", "names", Form::Text, name;
+    Name(String): "a name", "names", ScalarForm::Text, name;
     /// A text that is not empty.
-    Text(String): "a text", "texts", Form::Text, text;
+    Text(String): "a text", "texts", ScalarForm::Text, text;
     /// The path of a file.
-    File(PathBuf): "a file", "files", Form::Text, |path| text(path).map(PathBuf::from)
+    File(PathBuf): "a file", "files", ScalarForm::Text, |path| text(path).map(PathBuf::from)
         => |reader, item, path| reader.file(item, File::parse(path)?);
     /// The path of a folder.
-    Folder(PathBuf): "a folder", "folders", Form::Text, |path| text(path).map(PathBuf::from);
+    Folder(PathBuf): "a folder", "folders", ScalarForm::Text, |path| text(path).map(PathBuf::from);
 }
 
 /// `true`. Instead of `false`, the user leaves the key out.
 #[derive(Clone, Copy, Debug)]
 pub struct True;
 
-impl Scalar for True {
+impl ScalarKind for True {
     type Value = True;
     const WHAT: &'static str = "true";
-    const FORM: Form = Form::OneOf(&["true"]);
+    const FORM: ScalarForm = ScalarForm::OneOf(&["true"]);
 
     fn parse(text: &str) -> Result<True, String> {
         match flag(text) {
@@ -89,48 +89,48 @@ impl Scalar for True {
         }
     }
 
-    fn parse_in(reader: &mut Reader, item: &Item<'_>, text: &str) -> Result<True, String> {
-        reader.respell(item, "true");
+    fn parse_in(reader: &mut ConfigReader, item: &ConfigItem<'_>, text: &str) -> Result<True, String> {
+        reader.set_canonical_spelling(item, "true");
         True::parse(text)
     }
 }
 
 /// Reads a value whose clean spelling is the one that Rust prints.
-fn clean<S: Scalar<Value: ToString>>(
-    reader: &mut Reader,
-    item: &Item<'_>,
+fn clean<S: ScalarKind<Value: ToString>>(
+    reader: &mut ConfigReader,
+    item: &ConfigItem<'_>,
     text: &str,
 ) -> Result<S::Value, String> {
-    S::parse(text).inspect(|value| reader.respell(item, value.to_string()))
+    S::parse(text).inspect(|value| reader.set_canonical_spelling(item, value.to_string()))
 }
 
 /// Reads a duration of any kind, and notes its clean spelling.
-pub(super) fn clean_duration<S: Scalar>(
-    reader: &mut Reader,
-    item: &Item<'_>,
+pub(super) fn clean_duration<S: ScalarKind>(
+    reader: &mut ConfigReader,
+    item: &ConfigItem<'_>,
     text: &str,
 ) -> Result<S::Value, String> {
-    reader.respell(item, units::duration(text)?.1);
+    reader.set_canonical_spelling(item, units::duration(text)?.1);
     S::parse(text)
 }
 
-fn clean_size(reader: &mut Reader, item: &Item<'_>, text: &str) -> Result<usize, String> {
-    reader.respell(item, units::size(text)?.1);
+fn clean_size(reader: &mut ConfigReader, item: &ConfigItem<'_>, text: &str) -> Result<usize, String> {
+    reader.set_canonical_spelling(item, units::size(text)?.1);
     head_size(text)
 }
 
-fn clean_memory_size(reader: &mut Reader, item: &Item<'_>, text: &str) -> Result<usize, String> {
-    reader.respell(item, units::size(text)?.1);
+fn clean_memory_size(reader: &mut ConfigReader, item: &ConfigItem<'_>, text: &str) -> Result<usize, String> {
+    reader.set_canonical_spelling(item, units::size(text)?.1);
     memory_size(text)
 }
 
-fn clean_body_size(reader: &mut Reader, item: &Item<'_>, text: &str) -> Result<usize, String> {
-    reader.respell(item, units::size(text)?.1);
+fn clean_body_size(reader: &mut ConfigReader, item: &ConfigItem<'_>, text: &str) -> Result<usize, String> {
+    reader.set_canonical_spelling(item, units::size(text)?.1);
     body_size(text)
 }
 
 /// An address with an IP is shown as it is written.
-fn clean_bind(reader: &mut Reader, item: &Item<'_>, text: &str) -> Result<SocketAddr, String> {
+fn clean_bind(reader: &mut ConfigReader, item: &ConfigItem<'_>, text: &str) -> Result<SocketAddr, String> {
     text.parse().or_else(|_| clean::<Bind>(reader, item, text))
 }
 

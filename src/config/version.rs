@@ -1,11 +1,11 @@
 //! The key `version`. Its number becomes named settings here, and no other code looks at it.
 
-use super::shape::Form;
+use super::shape::ScalarForm;
 use crate::scalars;
 
 /// What differs between the versions. The default is version 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Behaviour {
+pub struct VersionBehaviour {
     /// No later version exists.
     pub is_latest: bool,
     /// An HTTP store may take an hour for its answer. So the gate watches for a dead host, and for a reader that has left.
@@ -15,25 +15,25 @@ pub struct Behaviour {
     /// If the store is down or the gate stops, a client of Redis or MySQL sees a lost connection, and no error reply.
     pub disconnects_in_outages: bool,
     /// A stop waits for transactions and for the sessions of present holders, for nearly all of `shutdown_timeout`.
-    pub stops_patiently: bool,
+    pub stop_waits_for_sessions: bool,
     /// With `active: all`, SQL work that names no resource goes on without etcd.
     pub serves_unfenced_without_etcd: bool,
 }
 
 scalars! {
     /// The version of the configuration format.
-    Version(Behaviour): "the number 1 or 2", "versions", Form::OneOf(&["1", "2"]), version;
+    ConfigVersion(VersionBehaviour): "the number 1 or 2", "versions", ScalarForm::OneOf(&["1", "2"]), version;
 }
 
-fn version(text: &str) -> Result<Behaviour, String> {
+fn version(text: &str) -> Result<VersionBehaviour, String> {
     match text {
-        "1" => Ok(Behaviour::default()),
-        "2" => Ok(Behaviour {
+        "1" => Ok(VersionBehaviour::default()),
+        "2" => Ok(VersionBehaviour {
             is_latest: true,
             awaits_long_requests: true,
             dies_when_paused: true,
             disconnects_in_outages: true,
-            stops_patiently: true,
+            stop_waits_for_sessions: true,
             serves_unfenced_without_etcd: true,
         }),
         other => Err(format!("version {other:?} is not known; it must be 1 or 2")),

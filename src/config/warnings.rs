@@ -1,14 +1,14 @@
 //! Warnings about patterns and rules that are accepted, but probably don't match what their author means.
 
-use super::key::{Kind, Scalar};
-use super::reader::{Item, Places, Reader};
-use super::rule::ReadRule;
-use super::shape::Shape;
-use super::tree::Value;
-use crate::decide::rules::{AnyRule, Shadow, earlier_overlaps};
+use super::key::{ScalarKind, ValueKind};
+use super::reader::{ConfigItem, ConfigReader, KeyPlaces};
+use super::rule::ParsedRule;
+use super::shape::ValueShape;
+use super::tree::YamlValue;
+use crate::decide::rules::{AnyRule, ShadowingRules, earlier_overlaps};
 
 /// A single value that can deserve a warning.
-pub trait Lint: Scalar {
+pub trait Lint: ScalarKind {
     /// What is suspicious about an accepted text, and what to write in its place.
     fn warning(text: &str) -> Option<String>;
 }
@@ -17,16 +17,16 @@ pub trait Lint: Scalar {
 #[derive(Debug)]
 pub struct Linted<K>(K);
 
-impl<K: Lint> Kind for Linted<K> {
+impl<K: Lint> ValueKind for Linted<K> {
     type Value = K::Value;
 
-    fn shape() -> Shape {
-        <K as Kind>::shape()
+    fn shape() -> ValueShape {
+        <K as ValueKind>::shape()
     }
 
-    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<K::Value> {
-        let value = <K as Kind>::read(reader, item)?;
-        if let Value::Text(text) = &item.node.value
+    fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<K::Value> {
+        let value = <K as ValueKind>::read(reader, item)?;
+        if let YamlValue::Text(text) = &item.node.value
             && let Some(warning) = K::warning(text)
         {
             reader.warn(item.node.at, format!("{}: {warning}", item.path));
@@ -35,14 +35,14 @@ impl<K: Lint> Kind for Linted<K> {
     }
 }
 
-impl Reader {
+impl ConfigReader {
     /// Warns at the place of a key.
-    pub(crate) fn warn_at_key(&mut self, places: &Places, name: &str, warning: &str) {
+    pub(crate) fn warn_at_key(&mut self, places: &KeyPlaces, name: &str, warning: &str) {
         self.warn(places.key(name), format!("{}: {warning}", places.path(name)));
     }
 
     /// Warns at the place of a key's value, if there is a warning.
-    pub(crate) fn warn_at_value(&mut self, places: &Places, name: &str, warning: Option<String>) {
+    pub(crate) fn warn_at_value(&mut self, places: &KeyPlaces, name: &str, warning: Option<String>) {
         if let Some(warning) = warning {
             self.warn(places.value(name), format!("{}: {warning}", places.path(name)));
         }
@@ -51,7 +51,7 @@ impl Reader {
     /// Shows a list as the gate uses it, in place of the spelling in the file.
     pub(crate) fn show_list<'w>(
         &mut self,
-        places: &Places,
+        places: &KeyPlaces,
         name: &str,
         words: impl Iterator<Item = &'w str>,
     ) {
@@ -61,10 +61,10 @@ impl Reader {
 
 /// Warns of rules whose writes all go to earlier rules. `shadow` finds these among some of the earlier rules.
 pub(crate) fn warn_of_shadows<K, F, R: AnyRule>(
-    reader: &mut Reader,
-    read: &[ReadRule<K, F>],
+    reader: &mut ConfigReader,
+    read: &[ParsedRule<K, F>],
     rules: &[R],
-    shadow: impl Fn(&R, &[&R]) -> Option<Shadow>,
+    shadow: impl Fn(&R, &[&R]) -> Option<ShadowingRules>,
 ) {
     for ((rule, read), earlier) in rules
         .iter()
@@ -72,8 +72,8 @@ pub(crate) fn warn_of_shadows<K, F, R: AnyRule>(
         .zip(earlier_overlaps(rules, EARLIER_RULES_MAX))
     {
         // `build_rules` warns of a rule that one rule covers.
-        let is_news = |_: &Shadow| !earlier.iter().any(|first| first.covers(rule));
-        let Some(shadow) = shadow(rule, &earlier).filter(is_news) else {
+        let is_unreported = |_: &ShadowingRules| !earlier.iter().any(|first| first.covers(rule));
+        let Some(shadow) = shadow(rule, &earlier).filter(is_unreported) else {
             continue;
         };
         let names: Vec<String> = shadow.rules.iter().map(|name| format!("{name:?}")).collect();

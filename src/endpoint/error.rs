@@ -1,8 +1,8 @@
 //! What is wrong with a URL, or doubtful. No text repeats a part of the URL, because a password could stand in any
 //! part of a wrong one.
 
-use crate::net::Unfit;
-use crate::net::as_libpq::UnfitOption;
+use crate::net::TlsFileError;
+use crate::net::as_libpq::TlsOptionError;
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum UrlError {
@@ -45,9 +45,9 @@ pub(crate) enum UrlError {
     #[error("invalid dns name")]
     ServerName,
     #[error("{0}")]
-    TlsFile(Unfit),
+    TlsFile(TlsFileError),
     #[error(transparent)]
-    TlsOption(#[from] UnfitOption),
+    TlsOption(#[from] TlsOptionError),
     #[error("the URL must begin with http://, https://, redis://, postgres://, mysql:// or tcp://")]
     NoStore,
     #[error(

@@ -4,17 +4,17 @@
 use std::env;
 use std::net::IpAddr;
 
-use super::query::Query;
+use super::query::UrlQuery;
 use super::tls_options::unescaped;
-use super::{Protocol, Reading, Scheme, UrlError, UrlWarning};
-use crate::base::url::{Host, Parts};
+use super::{UrlDialect, UrlError, UrlProtocol, UrlScheme, UrlWarning};
+use crate::base::url::{UrlHost, UrlParts};
 
 /// Where a gate is.
 #[derive(Clone)]
-pub(super) enum Address {
+pub(super) enum HostAddress {
     /// `ip` is used in place of the host's name, but the certificate must have the name.
     Tcp {
-        host: Host,
+        host: UrlHost,
         ip: Option<IpAddr>,
     },
     Unix(String),
@@ -22,32 +22,36 @@ pub(super) enum Address {
 
 /// The addresses of the gates. Their options leave `options`.
 pub(super) fn take(
-    parts: &Parts<'_>,
-    scheme: &Scheme,
-    options: &mut Query,
-) -> Result<Vec<Address>, UrlError> {
+    parts: &UrlParts<'_>,
+    scheme: &UrlScheme,
+    options: &mut UrlQuery,
+) -> Result<Vec<HostAddress>, UrlError> {
     let hosts = parts.each_host().ok_or(UrlError::WrongHost)?;
     let addresses = match scheme.protocol {
-        Protocol::Postgres => of_postgres(hosts, scheme, options)?,
-        Protocol::Mysql => of_mysql(hosts, options)?,
-        Protocol::Redis => of_redis(hosts, scheme, options)?,
-        Protocol::Http | Protocol::Tcp => only_one(hosts)?,
+        UrlProtocol::Postgres => of_postgres(hosts, scheme, options)?,
+        UrlProtocol::Mysql => of_mysql(hosts, options)?,
+        UrlProtocol::Redis => of_redis(hosts, scheme, options)?,
+        UrlProtocol::Http | UrlProtocol::Tcp => only_one(hosts)?,
     };
-    let is_whole = |address: &Address| match address {
-        Address::Tcp { host, .. } => !host.name.is_empty() && host.port.or(scheme.usual_port).is_some(),
-        Address::Unix(path) => !path.is_empty(),
+    let is_whole = |address: &HostAddress| match address {
+        HostAddress::Tcp { host, .. } => !host.name.is_empty() && host.port.or(scheme.usual_port).is_some(),
+        HostAddress::Unix(path) => !path.is_empty(),
     };
     if addresses.is_empty() || !addresses.iter().all(is_whole) {
         return Err(UrlError::WrongHost);
     }
-    let is_socket = |address: &Address| matches!(address, Address::Unix(_));
+    let is_socket = |address: &HostAddress| matches!(address, HostAddress::Unix(_));
     if addresses.iter().any(is_socket) {
         options.warnings.push(UrlWarning::Socket);
     }
     Ok(addresses)
 }
 
-fn of_postgres(hosts: Vec<Host>, scheme: &Scheme, options: &mut Query) -> Result<Vec<Address>, UrlError> {
+fn of_postgres(
+    hosts: Vec<UrlHost>,
+    scheme: &UrlScheme,
+    options: &mut UrlQuery,
+) -> Result<Vec<HostAddress>, UrlError> {
     refuse(options, "service socketfactory")?;
     let ips = list(options.take("hostaddr").pop());
     let ips: Vec<IpAddr> =
@@ -59,37 +63,37 @@ fn of_postgres(hosts: Vec<Host>, scheme: &Scheme, options: &mut Query) -> Result
     }
     let mut hosts = with_names(hosts, &list(named))?;
     if hosts.is_empty() {
-        hosts.resize(ips.len(), Host::read("").ok_or(UrlError::WrongHost)?);
+        hosts.resize(ips.len(), UrlHost::read("").ok_or(UrlError::WrongHost)?);
     }
     if !ips.is_empty() && ips.len() != hosts.len() {
         return Err(UrlError::HostaddrCount);
     }
     set_ports(&mut hosts, &list(options.take("port pgport").pop()))?;
-    if scheme.reading == Reading::Application && scheme.driver != "jdbc" {
+    if scheme.dialect == UrlDialect::Application && scheme.driver != "jdbc" {
         check_variables(&hosts, options)?;
     }
     if let Some(path) = options.take("unixsock").pop() {
-        return Ok(vec![Address::Unix(path)]);
+        return Ok(vec![HostAddress::Unix(path)]);
     }
-    let address = |(at, host): (usize, Host)| postgres_address(host, ips.get(at).copied());
+    let address = |(at, host): (usize, UrlHost)| postgres_address(host, ips.get(at).copied());
     Ok(hosts.into_iter().enumerate().map(address).collect())
 }
 
 /// A host that begins with a slash is the folder of a socket.
-fn postgres_address(mut host: Host, ip: Option<IpAddr>) -> Address {
+fn postgres_address(mut host: UrlHost, ip: Option<IpAddr>) -> HostAddress {
     let folder = unescaped(&host.name);
     match ip {
         None if folder.starts_with('/') => {
-            return Address::Unix(format!("{folder}/.s.PGSQL.{}", host.port.unwrap_or(5432)));
+            return HostAddress::Unix(format!("{folder}/.s.PGSQL.{}", host.port.unwrap_or(5432)));
         }
         Some(ip) if folder.is_empty() || folder.starts_with('/') => host.name = ip.to_string(),
         Some(_) | None => {}
     }
-    Address::Tcp { host, ip }
+    HostAddress::Tcp { host, ip }
 }
 
 /// libpq reads these variables, and `hold` doesn't.
-fn check_variables(hosts: &[Host], options: &mut Query) -> Result<(), UrlError> {
+fn check_variables(hosts: &[UrlHost], options: &mut UrlQuery) -> Result<(), UrlError> {
     let is_other = |name, harmless| env::var(name).is_ok_and(|value| !value.is_empty() && value != harmless);
     if is_other("PGHOSTADDR", "127.0.0.1") {
         return Err(UrlError::HostaddrVariable);
@@ -100,7 +104,7 @@ fn check_variables(hosts: &[Host], options: &mut Query) -> Result<(), UrlError> 
     Ok(())
 }
 
-fn of_mysql(hosts: Vec<Host>, options: &mut Query) -> Result<Vec<Address>, UrlError> {
+fn of_mysql(hosts: Vec<UrlHost>, options: &mut UrlQuery) -> Result<Vec<HostAddress>, UrlError> {
     refuse(options, "socketfactory pipe namedpipe dnssrv")?;
     if options.has("readdefaultfile readdefaultgroup optionfiles") {
         options.warnings.push(UrlWarning::OptionFile);
@@ -109,17 +113,21 @@ fn of_mysql(hosts: Vec<Host>, options: &mut Query) -> Result<Vec<Address>, UrlEr
     set_ports(&mut hosts, &list(options.take("port").pop()))?;
     if let Some(path) = options.take("unixsocket socket socketpath localsocket").pop() {
         // MySQL Shell has the path in parentheses.
-        return Ok(vec![Address::Unix(path.trim_matches(['(', ')']).to_owned())]);
+        return Ok(vec![HostAddress::Unix(path.trim_matches(['(', ')']).to_owned())]);
     }
-    let address = |host: Host| match unescaped(&host.name) {
-        path if path.starts_with('/') => Address::Unix(path),
-        _ => Address::Tcp { host, ip: None },
+    let address = |host: UrlHost| match unescaped(&host.name) {
+        path if path.starts_with('/') => HostAddress::Unix(path),
+        _ => HostAddress::Tcp { host, ip: None },
     };
     Ok(hosts.into_iter().map(address).collect())
 }
 
-fn of_redis(hosts: Vec<Host>, scheme: &Scheme, options: &mut Query) -> Result<Vec<Address>, UrlError> {
-    if scheme.reading == Reading::Application {
+fn of_redis(
+    hosts: Vec<UrlHost>,
+    scheme: &UrlScheme,
+    options: &mut UrlQuery,
+) -> Result<Vec<HostAddress>, UrlError> {
+    if scheme.dialect == UrlDialect::Application {
         refuse(
             options,
             "host port path addr sentinels mastername sentinelmasterid",
@@ -137,17 +145,17 @@ fn of_redis(hosts: Vec<Host>, scheme: &Scheme, options: &mut Query) -> Result<Ve
     let database = options.take("db virtualhost").pop();
     let database = database.map(|number| format!("/{number}")).unwrap_or_default();
     let path = std::mem::replace(&mut options.path, database);
-    Ok(vec![Address::Unix(unescaped(&path))])
+    Ok(vec![HostAddress::Unix(unescaped(&path))])
 }
 
-fn only_one(hosts: Vec<Host>) -> Result<Vec<Address>, UrlError> {
-    match <[Host; 1]>::try_from(hosts) {
-        Ok([host]) => Ok(vec![Address::Tcp { host, ip: None }]),
+fn only_one(hosts: Vec<UrlHost>) -> Result<Vec<HostAddress>, UrlError> {
+    match <[UrlHost; 1]>::try_from(hosts) {
+        Ok([host]) => Ok(vec![HostAddress::Tcp { host, ip: None }]),
         Err(_) => Err(UrlError::NotOneHost),
     }
 }
 
-fn refuse(options: &Query, names: &'static str) -> Result<(), UrlError> {
+fn refuse(options: &UrlQuery, names: &'static str) -> Result<(), UrlError> {
     match names.split(' ').find(|name| options.has(name)) {
         Some(name) => Err(UrlError::AddressOption(name)),
         None => Ok(()),
@@ -155,12 +163,12 @@ fn refuse(options: &Query, names: &'static str) -> Result<(), UrlError> {
 }
 
 /// The hosts with other names. As in libpq, the ports stay.
-fn with_names(hosts: Vec<Host>, names: &[String]) -> Result<Vec<Host>, UrlError> {
+fn with_names(hosts: Vec<UrlHost>, names: &[String]) -> Result<Vec<UrlHost>, UrlError> {
     if names.is_empty() {
         return Ok(hosts);
     }
     let read = |(at, name): (usize, &String)| {
-        let mut host = Host::read(name).ok_or(UrlError::WrongHost)?;
+        let mut host = UrlHost::read(name).ok_or(UrlError::WrongHost)?;
         host.port = host
             .port
             .or(hosts.get(at).or(hosts.first()).and_then(|host| host.port));
@@ -169,7 +177,7 @@ fn with_names(hosts: Vec<Host>, names: &[String]) -> Result<Vec<Host>, UrlError>
     names.iter().enumerate().map(read).collect()
 }
 
-fn set_ports(hosts: &mut [Host], ports: &[String]) -> Result<(), UrlError> {
+fn set_ports(hosts: &mut [UrlHost], ports: &[String]) -> Result<(), UrlError> {
     if ports.len() > 1 && ports.len() != hosts.len() {
         return Err(UrlError::PortCount);
     }

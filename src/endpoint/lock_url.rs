@@ -6,10 +6,10 @@
 
 mod error;
 
-use self::error::{APART, ENCODE};
-pub(crate) use self::error::{LockUrlError, Whose};
+use self::error::{ENCODE, SEPARATE_NAME_HINT};
+pub(crate) use self::error::{LockUrlError, UrlSubject};
 use crate::base::Secret;
-use crate::base::url::{Host, Parts, has_secret_inside, is_secret};
+use crate::base::url::{UrlHost, UrlParts, has_secret_inside, is_secret};
 
 /// The parts of a lock's URL, decoded.
 #[derive(Clone)]
@@ -22,7 +22,7 @@ pub(crate) struct LockUrl {
     /// Each with its port. Only the URL of a database may have none.
     pub(crate) hosts: Vec<String>,
     /// The same hosts as the URL has them.
-    pub(crate) written: Vec<Host>,
+    pub(crate) written_hosts: Vec<UrlHost>,
     /// The lock's name; empty in the URL of a service.
     pub(crate) name: String,
     /// The path without its first slash, unless the path is the lock's name.
@@ -30,14 +30,14 @@ pub(crate) struct LockUrl {
     /// The options without `lock`.
     pub(crate) options: Vec<(String, String)>,
     /// The name comes from `--name`. Only then may variables such as `PGPORT` complete a URL that has a host.
-    pub(crate) is_named_apart: bool,
+    pub(crate) has_separate_name: bool,
     /// The URL is that of a store, so errors speak of no lock.
     pub(crate) is_of_store: bool,
 }
 
 /// Where the URLs of a service name their lock, unless `--name` does.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum LockUrlForm {
     /// `/NAME`
     Name,
     /// `/DATABASE?lock=NAME`
@@ -51,10 +51,10 @@ impl LockUrl {
     pub(crate) fn of_lock(
         text: &str,
         name: Option<&str>,
-        (port, form): (u16, Form),
+        (port, form): (u16, LockUrlForm),
         warnings: &mut Vec<String>,
     ) -> Result<LockUrl, LockUrlError> {
-        let parts = Parts::split(text).ok_or(LockUrlError::NoUrl)?;
+        let parts = UrlParts::split(text).ok_or(LockUrlError::NoUrl)?;
         let scheme = parts.scheme.to_ascii_lowercase();
         let mut url = match name.is_none() && ALL_IS_NAME.contains(&&*scheme) {
             true => LockUrl::with_path_as_name(parts, port, warnings)?,
@@ -67,10 +67,10 @@ impl LockUrl {
             }
             Some(name) => {
                 url.name = name.to_owned();
-                url.is_named_apart = true;
+                url.has_separate_name = true;
             }
             None if url.name.is_empty() && scheme == "rediss" => url.take_path_as_name()?,
-            None if url.name.is_empty() && form == Form::Namespace => {
+            None if url.name.is_empty() && form == LockUrlForm::Namespace => {
                 url.name = std::mem::take(&mut url.database)
             }
             None => {}
@@ -78,7 +78,7 @@ impl LockUrl {
         if url.name.is_empty() {
             return Err(match ALL_IS_NAME.contains(&&*scheme) {
                 true => LockUrlError::NoNameAfterHost { scheme },
-                false if form == Form::Namespace => LockUrlError::NoNameAfterNamespace { scheme },
+                false if form == LockUrlForm::Namespace => LockUrlError::NoNameAfterNamespace { scheme },
                 false => LockUrlError::NoNameInOptions,
             });
         }
@@ -92,11 +92,11 @@ impl LockUrl {
     /// Reads the URL of a service, which names no lock. `password` replaces the one in the URL.
     pub(crate) fn of_service(
         text: &str,
-        (port, form): (u16, Form),
+        (port, form): (u16, LockUrlForm),
         password: Option<Secret>,
         warnings: &mut Vec<String>,
     ) -> Result<LockUrl, LockUrlError> {
-        let mut parts = Parts::split(text).ok_or(LockUrlError::NoUrl)?;
+        let mut parts = UrlParts::split(text).ok_or(LockUrlError::NoUrl)?;
         if ALL_IS_NAME.contains(&parts.scheme) && !parts.rest.is_empty() && !parts.rest.contains('/') {
             warnings.push("the options directly after the host are ignored; put a / before the ?".into());
             parts.rest = "";
@@ -110,9 +110,13 @@ impl LockUrl {
     }
 
     /// Reads a URL as applications have it: with a path, and options after a `?`.
-    pub(crate) fn with_options(parts: Parts<'_>, port: u16, form: Form) -> Result<LockUrl, LockUrlError> {
+    pub(crate) fn with_options(
+        parts: UrlParts<'_>,
+        port: u16,
+        form: LockUrlForm,
+    ) -> Result<LockUrl, LockUrlError> {
         let written = parts.each_host();
-        if form == Form::Namespace
+        if form == LockUrlForm::Namespace
             && (written.is_none() || !parts.login.is_empty() || parts.hosts.contains([':', ',']))
         {
             return Err(LockUrlError::NoNamespace);
@@ -149,15 +153,20 @@ impl LockUrl {
 
     /// Reads a URL in which all after the first slash is the lock's name, even a `?`.
     fn with_path_as_name(
-        parts: Parts<'_>,
+        parts: UrlParts<'_>,
         port: u16,
         warnings: &mut Vec<String>,
     ) -> Result<LockUrl, LockUrlError> {
         let after_login = format!("{}{}", parts.hosts, parts.rest);
         let (hosts, path) = after_login.split_once('/').unwrap_or((&after_login, ""));
         let plain = hosts.split(',').map(|host| host.split(['?', '#']).next());
-        let written = plain.map(|host| Host::read(host?)).collect::<Option<_>>();
-        let mut url = LockUrl::new(parts, written.ok_or(LockUrlError::NoHost)?, port, Form::Name)?;
+        let written = plain.map(|host| UrlHost::read(host?)).collect::<Option<_>>();
+        let mut url = LockUrl::new(
+            parts,
+            written.ok_or(LockUrlError::NoHost)?,
+            port,
+            LockUrlForm::Name,
+        )?;
         url.name = decoded(path)?;
         let warning = if parts.has_late_login() && (parts.login.contains(':') || hosts.contains(':')) {
             format!("the @ after the host is part of the lock's name; {ENCODE}")
@@ -173,14 +182,19 @@ impl LockUrl {
             return Ok(url);
         };
         warnings.push(format!(
-            "this is probably not the lock that you mean: {warning}. {APART}"
+            "this is probably not the lock that you mean: {warning}. {SEPARATE_NAME_HINT}"
         ));
         Ok(url)
     }
 
-    fn new(parts: Parts<'_>, written: Vec<Host>, port: u16, form: Form) -> Result<LockUrl, LockUrlError> {
+    fn new(
+        parts: UrlParts<'_>,
+        written: Vec<UrlHost>,
+        port: u16,
+        form: LockUrlForm,
+    ) -> Result<LockUrl, LockUrlError> {
         let lacks_host = written.is_empty() || written.iter().any(|host| host.name.is_empty());
-        if lacks_host && form == Form::Name {
+        if lacks_host && form == LockUrlForm::Name {
             return Err(LockUrlError::NoHost);
         }
         let (user, password) = parts.user_and_password();
@@ -190,11 +204,11 @@ impl LockUrl {
             user: Some(decoded(user)?).filter(|user| !user.is_empty()),
             password: Secret::of_password(&password),
             hosts: written.iter().map(|host| host.address(port)).collect(),
-            written,
+            written_hosts: written,
             name: String::new(),
             database: String::new(),
             options: Vec::new(),
-            is_named_apart: false,
+            has_separate_name: false,
             is_of_store: false,
         })
     }
@@ -216,11 +230,11 @@ impl LockUrl {
     }
 
     /// What errors put before "URL" or "host".
-    pub(crate) fn whose(&self) -> Whose {
+    pub(crate) fn subject(&self) -> UrlSubject {
         if self.is_of_store {
-            Whose::Store
+            UrlSubject::Store
         } else {
-            Whose::Lock
+            UrlSubject::Lock
         }
     }
 
@@ -233,20 +247,20 @@ impl LockUrl {
         known: [&'static str; N],
     ) -> Result<[Option<&str>; N], LockUrlError> {
         let mut values = [None; N];
-        let whose = self.whose();
+        let subject = self.subject();
         for (key, value) in &self.options {
             match known.iter().position(|known| known == key) {
                 Some(at) => values[at] = Some(&**value),
                 None if N == 0 => {
                     return Err(LockUrlError::TakesNoOptions {
-                        whose,
+                        subject,
                         key: key.clone(),
                     });
                 }
                 None => {
                     let lock = (!self.is_of_store).then_some("lock");
                     return Err(LockUrlError::UnknownOption {
-                        whose,
+                        subject,
                         key: key.clone(),
                         known: lock.into_iter().chain(known).collect(),
                     });

@@ -1,43 +1,43 @@
 //! Who logs in with a URL, and where.
 
-use super::{Protocol, variable};
+use super::{UrlProtocol, variable};
 use crate::base::percent::decoded;
-use crate::base::url::Parts;
+use crate::base::url::UrlParts;
 
 /// The parts are decoded. It has no `Debug`, because that would show the password.
 #[derive(Clone)]
-pub(crate) struct Login {
+pub(crate) struct UrlLogin {
     pub(crate) user: Option<String>,
     pub(crate) password: Option<String>,
     /// The database, or the path without slashes at its ends.
-    pub(crate) place: String,
+    pub(crate) path: String,
     /// PostgreSQL's startup options.
     pub(crate) options: String,
 }
 
-impl Login {
+impl UrlLogin {
     /// An option goes before the rest of the URL, and then comes libpq's variable.
-    pub(super) fn read(protocol: Protocol, login: &str, rest: &str) -> Login {
-        let parts = Parts {
+    pub(super) fn read(protocol: UrlProtocol, login: &str, rest: &str) -> UrlLogin {
+        let parts = UrlParts {
             scheme: "",
             login,
             hosts: "",
             rest,
         };
         let part = |names: &[&str], written: &str, of_libpq: &str| {
-            let mut options = parts.options().filter(|_| protocol != Protocol::Http);
+            let mut options = parts.options().filter(|_| protocol != UrlProtocol::Http);
             let option = options.find(|(name, _)| names.contains(name));
             text(option.map_or(written, |(_, value)| value))
-                .or_else(|| variable(of_libpq).filter(|_| protocol == Protocol::Postgres))
+                .or_else(|| variable(of_libpq).filter(|_| protocol == UrlProtocol::Postgres))
         };
         let (user, password) = parts.user_and_password();
         // For redis-py, the login before the host goes first.
-        let first = |written| text(written).filter(|_| protocol == Protocol::Redis);
+        let first = |written| text(written).filter(|_| protocol == UrlProtocol::Redis);
         let path = parts.path().trim_matches('/');
-        Login {
+        UrlLogin {
             user: first(user).or_else(|| part(&["user", "username"], user, "PGUSER")),
             password: first(password).or_else(|| part(&["password"], password, "PGPASSWORD")),
-            place: part(&["dbname", "database", "db"], path, "PGDATABASE").unwrap_or_default(),
+            path: part(&["dbname", "database", "db"], path, "PGDATABASE").unwrap_or_default(),
             options: part(&["options"], "", "PGOPTIONS").unwrap_or_default(),
         }
     }

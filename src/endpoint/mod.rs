@@ -1,42 +1,42 @@
 //! The URL of a gate or a store, as an application has it: its hosts, its login, TLS and the place. It is parsed once.
 //!
-//! `query.rs` reads the query, `hosts.rs` finds the addresses, and `place.rs` connects to one of them.
+//! `query.rs` reads the query, `hosts.rs` finds the addresses, and `host.rs` connects to one of them.
 
-mod changed;
 mod connector;
 mod error;
+mod host;
 mod hosts;
 pub(crate) mod lock_url;
 mod login;
 pub(crate) mod options;
 mod parts;
-mod place;
 mod query;
 mod rewritten;
 mod store;
 pub(crate) mod tls;
 mod tls_options;
+mod variants;
 
 use std::fmt::Display;
 use std::path::PathBuf;
 
 use self::error::ENCODE;
 pub(crate) use self::error::{UrlError, UrlWarning};
-pub(crate) use self::login::Login;
-pub(crate) use self::place::Place;
-use self::query::Query;
-pub(crate) use self::store::Reading;
-use self::tls::Mode;
+pub(crate) use self::host::EndpointHost;
+pub(crate) use self::login::UrlLogin;
+use self::query::UrlQuery;
+pub(crate) use self::store::UrlDialect;
+use self::tls::DatabaseTlsMode;
 pub(crate) use self::tls_options::{AS_LIBPQ, CHECKS_NAME, waives_name};
-use self::tls_options::{TlsOptions, checks_as_node};
-use crate::base::url::Parts;
+use self::tls_options::{UrlTlsOptions, checks_as_node};
+use crate::base::url::UrlParts;
 
 /// It has no `Debug`, because that would show the password.
 #[derive(Clone)]
 pub(crate) struct Endpoint {
-    pub(crate) protocol: Protocol,
+    pub(crate) protocol: UrlProtocol,
     /// The hosts, in the order in which they are tried. There is at least one.
-    pub(crate) places: Vec<Place>,
+    pub(crate) hosts: Vec<EndpointHost>,
     /// The path and all that follows it, without the options that only `hold` uses.
     pub(crate) rest: String,
     pub(crate) warnings: Vec<UrlWarning>,
@@ -44,9 +44,9 @@ pub(crate) struct Endpoint {
     scheme: String,
     /// `USER:PASSWORD@`, or nothing.
     written_login: String,
-    login: Login,
+    login: UrlLogin,
     /// The options in `rest`.
-    options: options::Options,
+    options: options::UrlOptions,
     /// The name by which Sentinels know the store, if the host is one of them.
     pub(crate) master_name: Option<String>,
     /// The client looks at the server behind each host, and chooses one. So each host needs a local port.
@@ -57,7 +57,7 @@ pub(crate) struct Endpoint {
 
 /// How a gate takes the token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Protocol {
+pub(crate) enum UrlProtocol {
     /// In a header field.
     Http,
     /// By the command `FENCE`.
@@ -72,32 +72,32 @@ pub(crate) enum Protocol {
 
 /// What a URL leads to. A gate's certificate always needs its name.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Peer {
+enum EndpointKind {
     Gate,
     Store,
 }
 
 /// What a scheme says.
-struct Scheme {
-    protocol: Protocol,
+struct UrlScheme {
+    protocol: UrlProtocol,
     /// The name without `jdbc:` and without a driver.
     family: String,
     /// `jdbc`, what follows a `+`, or nothing.
     driver: String,
     has_tls: bool,
     usual_port: Option<u16>,
-    reading: Reading,
+    dialect: UrlDialect,
 }
 
-impl Protocol {
+impl UrlProtocol {
     /// The value of a listener's key `protocol`.
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Protocol::Http => "http",
-            Protocol::Redis => "redis",
-            Protocol::Postgres => "postgres",
-            Protocol::Mysql => "mysql",
-            Protocol::Tcp => "tcp",
+            UrlProtocol::Http => "http",
+            UrlProtocol::Redis => "redis",
+            UrlProtocol::Postgres => "postgres",
+            UrlProtocol::Mysql => "mysql",
+            UrlProtocol::Tcp => "tcp",
         }
     }
 }
@@ -115,10 +115,10 @@ impl Endpoint {
 
     fn behind(self, gates: &str) -> Result<Endpoint, UrlError> {
         let mut url = self;
-        for place in std::mem::take(&mut url.places) {
+        for host in std::mem::take(&mut url.hosts) {
             let mut entries = gates.split_whitespace().filter_map(|entry| entry.split_once('='));
-            let Some((_, origin)) = entries.find(|(port, _)| place.is_local_port(port)) else {
-                url.places.push(place);
+            let Some((_, origin)) = entries.find(|(port, _)| host.is_local_port(port)) else {
+                url.hosts.push(host);
                 continue;
             };
             let behind = Endpoint::parse(origin)?;
@@ -127,38 +127,44 @@ impl Endpoint {
             }
             if url.written_login.is_empty() {
                 url.written_login = behind.written_login;
-                url.login = Login::read(url.protocol, &url.written_login, &url.rest);
+                url.login = UrlLogin::read(url.protocol, &url.written_login, &url.rest);
             }
-            url.places.extend(behind.places);
+            url.hosts.extend(behind.hosts);
         }
         Ok(url)
     }
 
     fn parse(text: &str) -> Result<Endpoint, UrlError> {
-        let parts = Parts::split(text).ok_or(UrlError::NoUrl)?;
-        Endpoint::of(&parts, Reading::Application, Peer::Gate).map_err(|error| match parts.has_late_login() {
-            true => UrlError::AfterLateLogin(Box::new(error)),
-            false => error,
+        let parts = UrlParts::split(text).ok_or(UrlError::NoUrl)?;
+        Endpoint::of(&parts, UrlDialect::Application, EndpointKind::Gate).map_err(|error| {
+            match parts.has_late_login() {
+                true => UrlError::AfterLateLogin(Box::new(error)),
+                false => error,
+            }
         })
     }
 
-    fn of(parts: &Parts<'_>, reading: Reading, peer: Peer) -> Result<Endpoint, UrlError> {
-        let scheme = Scheme::read(parts, reading)?;
+    fn of(parts: &UrlParts<'_>, dialect: UrlDialect, kind: EndpointKind) -> Result<Endpoint, UrlError> {
+        let scheme = UrlScheme::read(parts, dialect)?;
         let may_show_password = parts.has_late_login();
-        let mut options = Query::read(parts, scheme.protocol);
+        let mut options = UrlQuery::read(parts, scheme.protocol);
         let hosts = hosts::take(parts, &scheme, &mut options)?;
         let given = options.clone().take_all(|_| true);
-        let mut tls = match reading {
-            Reading::Application => take_tls(&scheme, &mut options)?,
-            Reading::Bypass => store::tls_for_bypass(&scheme, &mut options),
+        let mut tls = match dialect {
+            UrlDialect::Application => take_tls(&scheme, &mut options)?,
+            UrlDialect::Bypass => store::tls_for_bypass(&scheme, &mut options),
         };
-        if peer == Peer::Store && matches!(scheme.protocol, Protocol::Postgres | Protocol::Mysql) {
-            tls.waive_name(given, scheme.protocol == Protocol::Postgres);
+        if kind == EndpointKind::Store
+            && matches!(scheme.protocol, UrlProtocol::Postgres | UrlProtocol::Mysql)
+        {
+            tls.waive_name(given, scheme.protocol == UrlProtocol::Postgres);
         }
         options
             .warnings
             .extend(tls.unused.iter().cloned().map(UrlWarning::UnusedOption));
-        let places = hosts.into_iter().map(|host| Place::new(host, &scheme, &tls));
+        let places = hosts
+            .into_iter()
+            .map(|host| EndpointHost::new(host, &scheme, &tls));
         let places = places
             .collect::<Result<_, _>>()
             .map_err(|error| match may_show_password {
@@ -167,9 +173,9 @@ impl Endpoint {
             })?;
         Ok(Endpoint {
             protocol: scheme.protocol,
-            places,
+            hosts: places,
             client_picks_host: options.has("targetsessionattrs targetservertype"),
-            login: Login::read(scheme.protocol, parts.login, &options.rest()),
+            login: UrlLogin::read(scheme.protocol, parts.login, &options.rest()),
             rest: options.rest(),
             options: options.take_all(|_| true),
             warnings: options.warnings,
@@ -189,17 +195,17 @@ impl Endpoint {
     }
 
     pub(crate) fn for_each_host(&self) -> Vec<Endpoint> {
-        let for_one = |place: &Place| Endpoint {
-            places: vec![place.clone()],
+        let for_one = |host: &EndpointHost| Endpoint {
+            hosts: vec![host.clone()],
             ..self.clone()
         };
-        self.places.iter().map(for_one).collect()
+        self.hosts.iter().map(for_one).collect()
     }
 
     /// The same URL for another Redis listener of this gate.
-    pub(crate) fn beside(&self, host: &str, port: u16) -> Result<Endpoint, UrlError> {
+    pub(crate) fn for_sibling_listener(&self, host: &str, port: u16) -> Result<Endpoint, UrlError> {
         Ok(Endpoint {
-            places: vec![self.places[0].beside(host, port)?],
+            hosts: vec![self.hosts[0].for_sibling_listener(host, port)?],
             ..self.clone()
         })
     }
@@ -223,7 +229,7 @@ impl Endpoint {
             let (word, space) = piece.split_at(piece.trim_end().len());
             word.to_owned() + &crate::base::percent::encoded(space)
         });
-        let (start, options) = place::origin(&self.places, &login.collect::<String>());
+        let (start, options) = host::origin(&self.hosts, &login.collect::<String>());
         rewritten::with_options(start, &options)
     }
 
@@ -235,8 +241,8 @@ impl Endpoint {
     /// The URL as messages show it: without its login and its query, which may be secret.
     pub(crate) fn shown(&self) -> Option<String> {
         let path = self.rest.split(['?', '#']).next().unwrap_or_default();
-        let place = &self.places[0];
-        (!self.may_show_password).then(|| format!("{}://{}{path}", place.scheme, place.host))
+        let host = &self.hosts[0];
+        (!self.may_show_password).then(|| format!("{}://{}{path}", host.scheme, host.display_name))
     }
 
     /// The message for a gate that can't be reached.
@@ -244,69 +250,71 @@ impl Endpoint {
         if self.may_show_password {
             return format!("the gate can't be reached: {error}. {ENCODE}");
         }
-        let hosts: Vec<_> = self.places.iter().map(|place| &*place.host).collect();
+        let hosts: Vec<_> = self.hosts.iter().map(|host| &*host.display_name).collect();
         format!("the gate at {} can't be reached: {error}", hosts.join(","))
     }
 }
 
-impl Scheme {
-    fn read(parts: &Parts<'_>, reading: Reading) -> Result<Scheme, UrlError> {
+impl UrlScheme {
+    fn read(parts: &UrlParts<'_>, dialect: UrlDialect) -> Result<UrlScheme, UrlError> {
         let family = parts.family();
         let written = parts.scheme.to_ascii_lowercase();
         let driver = match written.split_once('+') {
-            _ if reading == Reading::Bypass => "",
+            _ if dialect == UrlDialect::Bypass => "",
             Some((_, driver)) => driver,
             None if written.starts_with("jdbc:") => "jdbc",
             None => "",
         };
         let known = SCHEMES.into_iter().find(|(name, ..)| *name == family);
         let known = known.filter(|(_, protocol, ..)| match protocol {
-            Protocol::Postgres | Protocol::Mysql => driver != "srv",
-            Protocol::Redis => matches!(driver, "" | "unix" | "socket"),
-            Protocol::Http | Protocol::Tcp => driver.is_empty(),
+            UrlProtocol::Postgres | UrlProtocol::Mysql => driver != "srv",
+            UrlProtocol::Redis => matches!(driver, "" | "unix" | "socket"),
+            UrlProtocol::Http | UrlProtocol::Tcp => driver.is_empty(),
         });
         let (_, protocol, has_tls, usual_port) = known.ok_or(UrlError::UnknownScheme)?;
-        Ok(Scheme {
+        Ok(UrlScheme {
             protocol,
             family,
             driver: driver.to_owned(),
             has_tls,
-            usual_port: reading.port(protocol).or(usual_port),
-            reading,
+            usual_port: dialect.port(protocol).or(usual_port),
+            dialect,
         })
     }
 
     /// Whether the URL's path is that of a Unix socket.
     fn is_for_socket(&self) -> bool {
-        self.protocol == Protocol::Redis && (self.family == "unix" || !self.driver.is_empty())
+        self.protocol == UrlProtocol::Redis && (self.family == "unix" || !self.driver.is_empty())
     }
 
     /// The scheme for a local port.
     fn local(&self, written: &str) -> String {
         match self.protocol {
-            Protocol::Http => "http",
-            Protocol::Redis if self.family.starts_with("valkey") => "valkey",
-            Protocol::Redis => "redis",
-            Protocol::Postgres | Protocol::Mysql | Protocol::Tcp => written,
+            UrlProtocol::Http => "http",
+            UrlProtocol::Redis if self.family.starts_with("valkey") => "valkey",
+            UrlProtocol::Redis => "redis",
+            UrlProtocol::Postgres | UrlProtocol::Mysql | UrlProtocol::Tcp => written,
         }
         .to_owned()
     }
 }
 
 /// Takes the options for TLS out of the query, and turns TLS off in it.
-fn take_tls(scheme: &Scheme, options: &mut Query) -> Result<TlsOptions, UrlError> {
+fn take_tls(scheme: &UrlScheme, options: &mut UrlQuery) -> Result<UrlTlsOptions, UrlError> {
     match scheme.protocol {
-        Protocol::Redis if scheme.has_tls => {
-            Ok(TlsOptions::of_redis(&options.take_all(TlsOptions::is_for_tls)))
+        UrlProtocol::Redis if scheme.has_tls => Ok(UrlTlsOptions::of_redis(
+            &options.take_all(UrlTlsOptions::is_for_tls),
+        )),
+        UrlProtocol::Http if scheme.has_tls => Ok(UrlTlsOptions::with(DatabaseTlsMode::Require)),
+        UrlProtocol::Http | UrlProtocol::Redis | UrlProtocol::Tcp => {
+            Ok(UrlTlsOptions::with(DatabaseTlsMode::Disable))
         }
-        Protocol::Http if scheme.has_tls => Ok(TlsOptions::with(Mode::Require)),
-        Protocol::Http | Protocol::Redis | Protocol::Tcp => Ok(TlsOptions::with(Mode::Disable)),
-        Protocol::Postgres | Protocol::Mysql => {
-            let given = options.clone().take_all(TlsOptions::is_for_tls);
-            let is_postgres = scheme.protocol == Protocol::Postgres;
-            let tls = TlsOptions::of_database(&given, is_postgres, &scheme.driver)?;
-            if tls.mode != Mode::Disable {
-                options.take_all(TlsOptions::is_for_tls);
+        UrlProtocol::Postgres | UrlProtocol::Mysql => {
+            let given = options.clone().take_all(UrlTlsOptions::is_for_tls);
+            let is_postgres = scheme.protocol == UrlProtocol::Postgres;
+            let tls = UrlTlsOptions::of_database(&given, is_postgres, &scheme.driver)?;
+            if tls.mode != DatabaseTlsMode::Disable {
+                options.take_all(UrlTlsOptions::is_for_tls);
                 options.extend(tls.switch_off.clone());
                 // Without TLS, these drivers send a password that the server has not cached only with this option.
                 let is_node = given.0.iter().any(|one| checks_as_node(one).is_some());
@@ -341,21 +349,21 @@ pub(crate) fn named_file(path: impl Into<PathBuf>) -> PathBuf {
 }
 
 /// Each scheme, whether it has TLS, and its usual port.
-pub(crate) const SCHEMES: [(&str, Protocol, bool, Option<u16>); 14] = [
-    ("http", Protocol::Http, false, Some(80)),
-    ("https", Protocol::Http, true, Some(443)),
-    ("redis", Protocol::Redis, false, Some(6379)),
-    ("rediss", Protocol::Redis, true, Some(6379)),
-    ("valkey", Protocol::Redis, false, Some(6379)),
-    ("valkeys", Protocol::Redis, true, Some(6379)),
-    ("unix", Protocol::Redis, false, None),
-    ("postgres", Protocol::Postgres, false, Some(5432)),
-    ("postgresql", Protocol::Postgres, false, Some(5432)),
-    ("postgis", Protocol::Postgres, false, Some(5432)),
-    ("mysql2", Protocol::Mysql, false, Some(3306)),
-    ("mysql", Protocol::Mysql, false, Some(3306)),
-    ("mariadb", Protocol::Mysql, false, Some(3306)),
-    ("tcp", Protocol::Tcp, false, None),
+pub(crate) const SCHEMES: [(&str, UrlProtocol, bool, Option<u16>); 14] = [
+    ("http", UrlProtocol::Http, false, Some(80)),
+    ("https", UrlProtocol::Http, true, Some(443)),
+    ("redis", UrlProtocol::Redis, false, Some(6379)),
+    ("rediss", UrlProtocol::Redis, true, Some(6379)),
+    ("valkey", UrlProtocol::Redis, false, Some(6379)),
+    ("valkeys", UrlProtocol::Redis, true, Some(6379)),
+    ("unix", UrlProtocol::Redis, false, None),
+    ("postgres", UrlProtocol::Postgres, false, Some(5432)),
+    ("postgresql", UrlProtocol::Postgres, false, Some(5432)),
+    ("postgis", UrlProtocol::Postgres, false, Some(5432)),
+    ("mysql2", UrlProtocol::Mysql, false, Some(3306)),
+    ("mysql", UrlProtocol::Mysql, false, Some(3306)),
+    ("mariadb", UrlProtocol::Mysql, false, Some(3306)),
+    ("tcp", UrlProtocol::Tcp, false, None),
 ];
 /// The variable that tells an inner `hold` which gate is behind each local port: `PORT=ORIGIN`, separated by
 /// spaces. Older versions read it too.

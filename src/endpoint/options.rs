@@ -1,5 +1,5 @@
 //! Reads the options in the URL of Redis or of a database, among them those for TLS. Drivers spell one option in
-//! several ways (`ssl-mode`, `ssl_mode`, `sslMode`), so options are found by their [`plain`] names. A parameter
+//! several ways (`ssl-mode`, `ssl_mode`, `sslMode`), so options are found by their [`normalize`] names. A parameter
 //! `names` has such names, separated by spaces.
 //!
 //! Which option goes before which is the caller's matter: each caller follows the clients of its own service.
@@ -8,12 +8,12 @@ use std::time::Duration;
 
 /// Options in the order in which they are written.
 #[derive(Clone)]
-pub(crate) struct Options(pub(crate) Vec<Setting>);
+pub(crate) struct UrlOptions(pub(crate) Vec<UrlOption>);
 
 /// One option.
 #[derive(Clone)]
-pub(crate) struct Setting {
-    /// The [`plain`] name.
+pub(crate) struct UrlOption {
+    /// The [`normalize`] name.
     pub(crate) name: String,
     pub(crate) written_name: String,
     pub(crate) value: String,
@@ -36,10 +36,10 @@ impl From<OptionError> for String {
     }
 }
 
-impl Setting {
-    pub(crate) fn new(name: &str, value: &str) -> Setting {
-        Setting {
-            name: plain(name),
+impl UrlOption {
+    pub(crate) fn new(name: &str, value: &str) -> UrlOption {
+        UrlOption {
+            name: normalize(name),
             written_name: name.to_owned(),
             value: value.to_owned(),
         }
@@ -55,17 +55,17 @@ impl Setting {
     }
 }
 
-impl Options {
-    pub(crate) fn new(all: &[(String, String)]) -> Options {
-        Options(
+impl UrlOptions {
+    pub(crate) fn new(all: &[(String, String)]) -> UrlOptions {
+        UrlOptions(
             all.iter()
-                .map(|(name, value)| Setting::new(name, value))
+                .map(|(name, value)| UrlOption::new(name, value))
                 .collect(),
         )
     }
 
     /// The last option with one of these names.
-    pub(crate) fn find(&self, names: &str) -> Option<&Setting> {
+    pub(crate) fn find(&self, names: &str) -> Option<&UrlOption> {
         self.0.iter().rfind(|one| one.is_named(names))
     }
 
@@ -100,9 +100,9 @@ impl Options {
     }
 
     /// Gives the option this value, unless it has one.
-    pub(crate) fn complete(&mut self, name: &str, value: Option<String>) {
+    pub(crate) fn set_default(&mut self, name: &str, value: Option<String>) {
         if self.get(name).is_none() {
-            self.0.extend(value.map(|value| Setting::new(name, &value)));
+            self.0.extend(value.map(|value| UrlOption::new(name, &value)));
         }
     }
 
@@ -127,8 +127,8 @@ impl Options {
 
     /// # Errors
     /// The option has a value that is not among the plain words in `right`.
-    pub(crate) fn demand<E>(&self, name: &str, right: &str, error: E) -> Result<(), E> {
-        match self.get(name).map(plain) {
+    pub(crate) fn require_one_of<E>(&self, name: &str, right: &str, error: E) -> Result<(), E> {
+        match self.get(name).map(normalize) {
             Some(value) if !right.split(' ').any(|word| word == value) => Err(error),
             _ => Ok(()),
         }
@@ -136,7 +136,7 @@ impl Options {
 }
 
 /// In small letters, without `-` and `_`.
-pub(crate) fn plain(word: &str) -> String {
+pub(crate) fn normalize(word: &str) -> String {
     word.replace(['-', '_'], "").to_ascii_lowercase()
 }
 

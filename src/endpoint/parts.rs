@@ -2,54 +2,54 @@
 
 use std::path::PathBuf;
 
-use super::options::plain;
-use super::tls::{Mode, Tls};
-use super::{Endpoint, Login, Protocol, SCHEMES};
+use super::options::normalize;
+use super::tls::{DatabaseTls, DatabaseTlsMode};
+use super::{Endpoint, SCHEMES, UrlLogin, UrlProtocol};
 use super::{variable, variable_os};
-use crate::base::url::{Host, is_secret};
+use crate::base::url::{UrlHost, is_secret};
 
 impl Endpoint {
     /// `HOST:PORT` of the first host.
     pub(crate) fn address(&self) -> String {
-        let (name, port) = self.places[0].host_and_port();
-        Host { name, port: None }.address(port)
+        let (name, port) = self.hosts[0].host_and_port();
+        UrlHost { name, port: None }.address(port)
     }
 
     /// The first host as it is written.
     pub(crate) fn host(&self) -> &str {
-        &self.places[0].host
+        &self.hosts[0].display_name
     }
 
     /// The scheme without a driver's name.
     pub(crate) fn family(&self) -> &str {
-        &self.places[0].scheme
+        &self.hosts[0].scheme
     }
 
     pub(crate) fn checks_certificate(&self) -> bool {
-        self.places[0].tls_mode != Mode::Disable && self.places[0].tls_options.checks_certificate
+        self.hosts[0].tls_mode != DatabaseTlsMode::Disable && self.hosts[0].tls_options.checks_certificate
     }
 
     /// Whether the URL itself names an authority, or demands a check of the certificate.
     pub(crate) fn asks_for_check(&self) -> bool {
-        let options = &self.places[0].tls_options;
+        let options = &self.hosts[0].tls_options;
         options.ca.is_some() || options.demands_check.is_some()
     }
 
     /// Whether a store's certificate needs only the authority, and not the name.
     pub(crate) fn waives_name(&self) -> bool {
-        self.places[0].tls_options.waives_name
+        self.hosts[0].tls_options.waives_name
     }
 
     /// The client's certificate and its key.
     pub(crate) fn pair(&self) -> Option<(PathBuf, PathBuf)> {
-        self.places[0].tls_options.pair.clone()
+        self.hosts[0].tls_options.pair.clone()
     }
 
     /// Whether the URL itself says who logs in.
     pub(crate) fn has_login(&self) -> bool {
         let names = match self.protocol {
             // A password alone is that of the default user.
-            Protocol::Redis => "user username password",
+            UrlProtocol::Redis => "user username password",
             _ => "user username",
         };
         !self.written_login.is_empty() || self.option(names).is_some()
@@ -57,9 +57,9 @@ impl Endpoint {
 
     /// An option that names a file with the client's login, in a form that only its driver reads.
     pub(crate) fn unread_login(&self) -> Option<&str> {
-        let mut unused = self.places[0].tls_options.unused.iter();
+        let mut unused = self.hosts[0].tls_options.unused.iter();
         let of_tls =
-            unused.find(|name| ["keystore", "clientcertificatekeystoreurl"].contains(&&*plain(name)));
+            unused.find(|name| ["keystore", "clientcertificatekeystoreurl"].contains(&&*normalize(name)));
         let file = self
             .options
             .find("readdefaultfile optionfiles")
@@ -76,7 +76,7 @@ impl Endpoint {
     }
 
     pub(crate) fn has_certificate(&self) -> bool {
-        self.places[0].tls_options.pair.is_some()
+        self.hosts[0].tls_options.pair.is_some()
     }
 
     /// The file with the authorities for the server's certificate, if that is checked.
@@ -85,13 +85,13 @@ impl Endpoint {
     }
 
     pub(crate) fn named_authority(&self) -> Option<PathBuf> {
-        let own = self.places[0].tls_options.ca.clone();
+        let own = self.hosts[0].tls_options.ca.clone();
         own.or(variable_os("SSL_CERT_FILE").map(Into::into))
     }
 
     /// An option that asks for a check which our connections don't make.
     pub(crate) fn unheeded_check(&self) -> Option<&str> {
-        let options = &self.places[0].tls_options;
+        let options = &self.hosts[0].tls_options;
         let demand = options
             .demands_check
             .as_deref()
@@ -115,20 +115,20 @@ impl Endpoint {
         let value = self
             .option(name)
             .or_else(|| variable(&format!("PG{}", name.to_uppercase())));
-        self.protocol == Protocol::Postgres && value.as_deref() == Some("require")
+        self.protocol == UrlProtocol::Postgres && value.as_deref() == Some("require")
     }
 
     /// The options for TLS that mean nothing to our connections.
     pub(crate) fn unknown_tls_options(&self) -> &[String] {
-        &self.places[0].tls_options.unknown
+        &self.hosts[0].tls_options.unknown
     }
 
     pub(crate) fn has_tls_of(&self, other: &Endpoint) -> bool {
-        let tls = |url: &Endpoint| (url.forced_tls().mode, url.places[0].tls_mode, url.authority());
+        let tls = |url: &Endpoint| (url.forced_tls().mode, url.hosts[0].tls_mode, url.authority());
         tls(self) == tls(other)
     }
 
-    pub(crate) fn login(&self) -> Login {
+    pub(crate) fn login(&self) -> UrlLogin {
         self.login.clone()
     }
 
@@ -139,7 +139,7 @@ impl Endpoint {
 
     /// The name that the first host's certificate must have.
     pub(crate) fn server_name(&self) -> &str {
-        self.places[0].name()
+        self.hosts[0].name()
     }
 
     /// `HOST:PORT`, or `HOST` at the scheme's usual port.
@@ -151,17 +151,17 @@ impl Endpoint {
     }
 
     /// For a database that is tried with TLS, whatever the URL's mode is.
-    pub(crate) fn forced_tls(&self) -> Tls {
-        let options = &self.places[0].tls_options;
+    pub(crate) fn forced_tls(&self) -> DatabaseTls {
+        let options = &self.hosts[0].tls_options;
         let mode = match (self.checks_certificate(), self.waives_name()) {
-            (true, false) => Mode::VerifyFull,
-            (true, true) => Mode::VerifyCa,
-            (false, _) => Mode::Require,
+            (true, false) => DatabaseTlsMode::VerifyFull,
+            (true, true) => DatabaseTlsMode::VerifyCa,
+            (false, _) => DatabaseTlsMode::Require,
         };
-        Tls::new(mode, options.ca.clone(), options.pair.clone())
+        DatabaseTls::new(mode, options.ca.clone(), options.pair.clone())
     }
 
     pub(crate) fn is_database(&self) -> bool {
-        matches!(self.protocol, Protocol::Postgres | Protocol::Mysql)
+        matches!(self.protocol, UrlProtocol::Postgres | UrlProtocol::Mysql)
     }
 }

@@ -1,37 +1,39 @@
 //! The path and the options of a URL. `hold` takes some options out, and the job gets the others as they are
 //! written. As in `options.rs`, a parameter `names` has names that are separated by spaces.
 
-use super::options::{Options, Setting};
-use super::tls_options::setting;
-use super::{Protocol, UrlWarning};
-use crate::base::url::Parts;
+use super::options::{UrlOption, UrlOptions};
+use super::tls_options::parse_option;
+use super::{UrlProtocol, UrlWarning};
+use crate::base::url::UrlParts;
 
 #[derive(Clone)]
-pub(super) struct Query {
+pub(super) struct UrlQuery {
     pub(super) path: String,
     /// Each is `NAME=VALUE`.
     written: Vec<String>,
     pub(super) warnings: Vec<UrlWarning>,
 }
 
-impl Query {
-    pub(super) fn read(parts: &Parts<'_>, protocol: Protocol) -> Query {
+impl UrlQuery {
+    pub(super) fn read(parts: &UrlParts<'_>, protocol: UrlProtocol) -> UrlQuery {
         // In HTTP and plain TCP, a query is a part of the resource's name.
-        let has_options = !matches!(protocol, Protocol::Http | Protocol::Tcp);
+        let has_options = !matches!(protocol, UrlProtocol::Http | UrlProtocol::Tcp);
         let (path, written) = match parts.rest.split_once('?').filter(|_| has_options) {
             Some((path, query)) => (path.to_owned(), query.split('&').map(str::to_owned).collect()),
             None => (parts.rest.to_owned(), Vec::new()),
         };
-        Query {
+        UrlQuery {
             path,
             written,
             warnings: Vec::new(),
         }
     }
 
-    /// Whether there is an option with one of these [plain names](crate::endpoint::options::plain).
+    /// Whether there is an option with one of these [plain names](crate::endpoint::options::normalize).
     pub(super) fn has(&self, names: &str) -> bool {
-        self.written.iter().any(|option| setting(option).is_named(names))
+        self.written
+            .iter()
+            .any(|option| parse_option(option).is_named(names))
     }
 
     /// Removes the options with these plain names. Returns their values that are not empty.
@@ -39,9 +41,11 @@ impl Query {
         self.take_all(|one| one.is_named(names)).take(names)
     }
 
-    pub(super) fn take_all(&mut self, is_wanted: impl Fn(&Setting) -> bool) -> Options {
-        let taken = self.written.extract_if(.., |option| is_wanted(&setting(option)));
-        Options(taken.map(|option| setting(&option)).collect())
+    pub(super) fn take_all(&mut self, is_wanted: impl Fn(&UrlOption) -> bool) -> UrlOptions {
+        let taken = self
+            .written
+            .extract_if(.., |option| is_wanted(&parse_option(option)));
+        UrlOptions(taken.map(|option| parse_option(&option)).collect())
     }
 
     pub(super) fn extend(&mut self, option: Option<String>) {

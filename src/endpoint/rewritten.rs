@@ -4,31 +4,31 @@ use std::borrow::Borrow;
 
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
-use super::options::Setting;
-use super::tls_options::{AS_LIBPQ, TlsOptions, setting};
+use super::options::UrlOption;
+use super::tls_options::{AS_LIBPQ, UrlTlsOptions, parse_option};
 use super::variable;
-use super::{Endpoint, Protocol, place};
+use super::{Endpoint, UrlProtocol, host};
 use crate::base::percent::{encoded, encoded_path};
 use crate::base::url::is_secret;
 
 impl Endpoint {
     /// For a command on the job's host. It checks the certificate no less than this URL. The user may be empty.
     pub(crate) fn for_job(&self, user: &str, path: &str) -> String {
-        let (start, _) = place::origin(&self.places, &before_host(user));
+        let (start, _) = host::origin(&self.hosts, &before_host(user));
         start + &encoded_path(path) + &self.query_for_job()
     }
 
     /// It is empty, or begins with `?`.
     pub(crate) fn query_for_job(&self) -> String {
-        let (_, mut options) = place::origin(&self.places, "");
-        if self.places[0].tls_options.demands_check.is_some() || self.waives_name() {
+        let (_, mut options) = host::origin(&self.hosts, "");
+        if self.hosts[0].tls_options.demands_check.is_some() || self.waives_name() {
             self.demand_check(&mut options);
         }
         if let Some(authority) = options.iter_mut().find(|option| option.is_named("sslrootcert")) {
             match self.protocol {
-                Protocol::Mysql => authority.written_name = "ssl-ca".into(),
-                Protocol::Redis => authority.written_name = "ssl_ca_certs".into(),
-                Protocol::Http | Protocol::Postgres | Protocol::Tcp => {}
+                UrlProtocol::Mysql => authority.written_name = "ssl-ca".into(),
+                UrlProtocol::Redis => authority.written_name = "ssl_ca_certs".into(),
+                UrlProtocol::Http | UrlProtocol::Postgres | UrlProtocol::Tcp => {}
             }
         }
         with_options(String::new(), &options)
@@ -36,13 +36,13 @@ impl Endpoint {
 
     /// For `upstream.url`.
     pub(crate) fn for_upstream(&self, path: &str) -> String {
-        let (start, _) = place::origin(&self.places, "");
+        let (start, _) = host::origin(&self.hosts, "");
         start + &encoded_path(path) + &self.query_for_upstream()
     }
 
     /// It is empty, or begins with `?`. The [`Endpoint::authority`] is left out, because its path may be relative.
     pub(crate) fn query_for_upstream(&self) -> String {
-        let (_, mut options) = place::origin(&self.places, "");
+        let (_, mut options) = host::origin(&self.hosts, "");
         options.retain(|option| !option.is_named("sslrootcert"));
         if self.checks_certificate() {
             self.demand_check(&mut options);
@@ -55,18 +55,18 @@ impl Endpoint {
         let (path, query) = self.rest.split_once('?').unwrap_or((&self.rest, ""));
         let is_kept = |option: &&str| {
             let name = option.split('=').next().unwrap_or_default();
-            self.protocol != Protocol::Http
+            self.protocol != UrlProtocol::Http
                 && !name.is_empty()
                 && !is_secret(name)
-                && !TlsOptions::is_for_tls(&setting(option))
-                && !setting(option).is_named(AS_LIBPQ)
+                && !UrlTlsOptions::is_for_tls(&parse_option(option))
+                && !parse_option(option).is_named(AS_LIBPQ)
         };
         let mut options: Vec<_> = query.split('&').filter(is_kept).collect();
         let mut scheme = self.scheme.clone();
         match has_tls {
             true if self.is_database() => options.push(self.full_check()),
             true => scheme.push('s'),
-            false if self.protocol == Protocol::Postgres && variable("PGSSLMODE").is_some() => {
+            false if self.protocol == UrlProtocol::Postgres && variable("PGSSLMODE").is_some() => {
                 options.push("sslmode=disable")
             }
             false => {}
@@ -84,38 +84,38 @@ impl Endpoint {
     pub(crate) fn without_path(&self) -> Endpoint {
         Endpoint {
             rest: String::new(),
-            ..self.with_place("")
+            ..self.with_path("")
         }
     }
 
-    fn demand_check(&self, options: &mut Vec<Setting>) {
+    fn demand_check(&self, options: &mut Vec<UrlOption>) {
         if self.is_database() {
             options.retain(|option| !option.is_named("sslmode"));
             let without_name = self.check_without_name().filter(|_| self.waives_name());
             let wanted = without_name.unwrap_or(self.full_check());
-            options.splice(0..0, wanted.split('&').map(setting));
+            options.splice(0..0, wanted.split('&').map(parse_option));
         }
     }
 
     /// The options of a database whose certificate needs only the authority.
     pub(crate) fn check_without_name(&self) -> Option<&'static str> {
         match self.protocol {
-            Protocol::Mysql => Some("ssl-mode=VERIFY_CA&ssl_verify_identity=false"),
-            Protocol::Postgres => Some("sslmode=verify-ca&uselibpqcompat=true"),
-            Protocol::Http | Protocol::Redis | Protocol::Tcp => None,
+            UrlProtocol::Mysql => Some("ssl-mode=VERIFY_CA&ssl_verify_identity=false"),
+            UrlProtocol::Postgres => Some("sslmode=verify-ca&uselibpqcompat=true"),
+            UrlProtocol::Http | UrlProtocol::Redis | UrlProtocol::Tcp => None,
         }
     }
 
     fn full_check(&self) -> &'static str {
         match self.protocol {
-            Protocol::Mysql => "ssl-mode=VERIFY_IDENTITY",
+            UrlProtocol::Mysql => "ssl-mode=VERIFY_IDENTITY",
             _ => "sslmode=verify-full",
         }
     }
 }
 
-pub(super) fn with_options(url: String, options: &[Setting]) -> String {
-    let written = |option: &Setting| match &*option.name {
+pub(super) fn with_options(url: String, options: &[UrlOption]) -> String {
+    let written = |option: &UrlOption| match &*option.name {
         // Addresses need no encoding.
         "hostaddr" => format!("hostaddr={}", option.value),
         _ => format!("{}={}", option.written_name, encoded(&option.value)),

@@ -1,15 +1,15 @@
 //! The URL of a store, and where the commands read one differently. `tests/released/urls/` keeps each reading.
 
-use super::options::Setting;
-use super::query::Query;
-use super::tls::Mode;
-use super::tls_options::TlsOptions;
-use super::{Endpoint, Peer, Protocol, Scheme, UrlError, variable};
+use super::options::UrlOption;
+use super::query::UrlQuery;
+use super::tls::DatabaseTlsMode;
+use super::tls_options::UrlTlsOptions;
+use super::{Endpoint, EndpointKind, UrlError, UrlProtocol, UrlScheme, variable};
 use crate::base::percent::decoded;
-use crate::base::url::{Parts, has_secret_inside, is_secret};
+use crate::base::url::{UrlParts, has_secret_inside, is_secret};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reading {
+pub(crate) enum UrlDialect {
     /// For `hold`, `init` and `verify`. The URL says whether a certificate is checked. A port of an outer `hold` stands
     /// for the gate behind it, and what could lead a client to another address is refused.
     Application,
@@ -19,13 +19,13 @@ pub(crate) enum Reading {
 
 impl Endpoint {
     /// One endpoint for each host of a store. A failover can make any of them the primary.
-    pub(crate) fn of_servers(text: &str, reading: Reading) -> Result<Vec<Endpoint>, UrlError> {
-        let all = Endpoint::of_store(Parts::split(text).ok_or(UrlError::NoStore)?, reading)?;
+    pub(crate) fn of_servers(text: &str, dialect: UrlDialect) -> Result<Vec<Endpoint>, UrlError> {
+        let all = Endpoint::of_store(UrlParts::split(text).ok_or(UrlError::NoStore)?, dialect)?;
         Ok(all.iter().flat_map(Endpoint::for_each_host).collect())
     }
 
     /// At least one endpoint. There are several if the store's clients take only one host, and the URL has more.
-    pub(crate) fn of_store(parts: Parts<'_>, reading: Reading) -> Result<Vec<Endpoint>, UrlError> {
+    pub(crate) fn of_store(parts: UrlParts<'_>, dialect: UrlDialect) -> Result<Vec<Endpoint>, UrlError> {
         match &*parts.family() {
             _ if parts.has_late_login() => return Err(UrlError::LateLogin),
             _ if parts.scheme.contains("sentinel") => return Err(UrlError::Sentinels),
@@ -33,16 +33,18 @@ impl Endpoint {
             "unix" => return Err(UrlError::NoStore),
             _ => {}
         }
-        let scheme = Scheme::read(&parts, reading).map_err(|_| UrlError::NoStore)?;
+        let scheme = UrlScheme::read(&parts, dialect).map_err(|_| UrlError::NoStore)?;
         let lists = match scheme.protocol {
-            Protocol::Redis | Protocol::Tcp => parts.hosts.split(',').collect(),
-            Protocol::Http | Protocol::Postgres | Protocol::Mysql => vec![parts.hosts],
+            UrlProtocol::Redis | UrlProtocol::Tcp => parts.hosts.split(',').collect(),
+            UrlProtocol::Http | UrlProtocol::Postgres | UrlProtocol::Mysql => vec![parts.hosts],
         };
         let read = |hosts| {
-            let parts = Parts { hosts, ..parts };
-            match reading {
-                Reading::Application => Endpoint::of(&parts, reading, Peer::Store)?.behind_outer_hold(),
-                Reading::Bypass => Endpoint::for_bypass(&parts),
+            let parts = UrlParts { hosts, ..parts };
+            match dialect {
+                UrlDialect::Application => {
+                    Endpoint::of(&parts, dialect, EndpointKind::Store)?.behind_outer_hold()
+                }
+                UrlDialect::Bypass => Endpoint::for_bypass(&parts),
             }
         };
         let all: Result<_, _> = lists.into_iter().map(read).collect();
@@ -52,21 +54,21 @@ impl Endpoint {
         })
     }
 
-    fn for_bypass(parts: &Parts<'_>) -> Result<Endpoint, UrlError> {
+    fn for_bypass(parts: &UrlParts<'_>) -> Result<Endpoint, UrlError> {
         let is_text = |part| decoded(part).is_some_and(|bytes| String::from_utf8(bytes).is_ok());
         if !is_text(parts.login) || !is_text(parts.rest) || has_secret_inside(parts.path()) {
             return Err(UrlError::WrongServer);
         }
-        let endpoint = Endpoint::of(parts, Reading::Bypass, Peer::Store)?;
-        if endpoint.places.iter().any(|place| place.host_and_port().1 == 0) {
+        let endpoint = Endpoint::of(parts, UrlDialect::Bypass, EndpointKind::Store)?;
+        if endpoint.hosts.iter().any(|host| host.host_and_port().1 == 0) {
             return Err(UrlError::WrongServer);
         }
         if endpoint.is_database() {
-            let is_password = |one: &Setting| is_secret(&one.name) || has_secret_inside(&one.value);
+            let is_password = |one: &UrlOption| is_secret(&one.name) || has_secret_inside(&one.value);
             if endpoint.options.0.iter().any(is_password) {
                 return Err(UrlError::PasswordOption);
             }
-            if let Some(option) = endpoint.places[0].tls_options.unused.first() {
+            if let Some(option) = endpoint.hosts[0].tls_options.unused.first() {
                 return Err(UrlError::UnusableOption(option.clone()));
             }
         }
@@ -74,12 +76,12 @@ impl Endpoint {
     }
 }
 
-impl Reading {
+impl UrlDialect {
     /// The port of a host that names none, if it is not the usual one.
-    pub(super) fn port(self, protocol: Protocol) -> Option<u16> {
+    pub(super) fn port(self, protocol: UrlProtocol) -> Option<u16> {
         let name = match (self, protocol) {
-            (Reading::Bypass, Protocol::Postgres) => "PGPORT",
-            (Reading::Bypass, Protocol::Mysql) => "MYSQL_TCP_PORT",
+            (UrlDialect::Bypass, UrlProtocol::Postgres) => "PGPORT",
+            (UrlDialect::Bypass, UrlProtocol::Mysql) => "MYSQL_TCP_PORT",
             _ => return None,
         };
         variable(name)?.parse().ok()
@@ -87,12 +89,12 @@ impl Reading {
 }
 
 /// The URL names only the files. A database is tried with TLS and without.
-pub(super) fn tls_for_bypass(scheme: &Scheme, query: &mut Query) -> TlsOptions {
+pub(super) fn tls_for_bypass(scheme: &UrlScheme, query: &mut UrlQuery) -> UrlTlsOptions {
     let mode = match scheme.protocol {
-        Protocol::Postgres | Protocol::Mysql => Mode::Prefer,
-        _ if scheme.has_tls => Mode::Require,
-        _ => Mode::Disable,
+        UrlProtocol::Postgres | UrlProtocol::Mysql => DatabaseTlsMode::Prefer,
+        _ if scheme.has_tls => DatabaseTlsMode::Require,
+        _ => DatabaseTlsMode::Disable,
     };
-    let given = query.take_all(TlsOptions::is_for_tls);
-    TlsOptions::always_checking(mode, given, scheme.protocol == Protocol::Postgres)
+    let given = query.take_all(UrlTlsOptions::is_for_tls);
+    UrlTlsOptions::always_checking(mode, given, scheme.protocol == UrlProtocol::Postgres)
 }

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use super::options::plain;
+use super::options::normalize;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Tls {
-    pub(crate) mode: Mode,
+pub(crate) struct DatabaseTls {
+    pub(crate) mode: DatabaseTlsMode,
     /// The file of the authorities; the usual ones if there is none.
     pub(crate) authorities: Option<PathBuf>,
     /// The client's certificate and its key.
@@ -15,7 +15,7 @@ pub(crate) struct Tls {
 
 /// Each mode demands more than the one before.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Mode {
+pub(crate) enum DatabaseTlsMode {
     Disable,
     /// TLS if the server refuses a login without it.
     Allow,
@@ -29,29 +29,33 @@ pub(crate) enum Mode {
     VerifyFull,
 }
 
-impl Mode {
+impl DatabaseTlsMode {
     /// Reads the words of all drivers.
-    pub(crate) fn read(word: &str) -> Option<Mode> {
-        Some(match &*plain(word) {
-            "disable" | "disabled" => Mode::Disable,
-            "allow" => Mode::Allow,
-            "prefer" | "preferred" => Mode::Prefer,
-            "require" | "required" | "noverify" | "skipverify" | "trust" => Mode::Require,
-            "verifyca" => Mode::VerifyCa,
-            "verifyfull" | "verifyidentity" => Mode::VerifyFull,
+    pub(crate) fn read(word: &str) -> Option<DatabaseTlsMode> {
+        Some(match &*normalize(word) {
+            "disable" | "disabled" => DatabaseTlsMode::Disable,
+            "allow" => DatabaseTlsMode::Allow,
+            "prefer" | "preferred" => DatabaseTlsMode::Prefer,
+            "require" | "required" | "noverify" | "skipverify" | "trust" => DatabaseTlsMode::Require,
+            "verifyca" => DatabaseTlsMode::VerifyCa,
+            "verifyfull" | "verifyidentity" => DatabaseTlsMode::VerifyFull,
             _ => return None,
         })
     }
 }
 
-impl Tls {
+impl DatabaseTls {
     /// Anybody can get some certificate from the usual authorities, so with them only the name proves anything.
-    pub(crate) fn new(mode: Mode, authorities: Option<PathBuf>, pair: Option<(PathBuf, PathBuf)>) -> Tls {
+    pub(crate) fn new(
+        mode: DatabaseTlsMode,
+        authorities: Option<PathBuf>,
+        pair: Option<(PathBuf, PathBuf)>,
+    ) -> DatabaseTls {
         let mode = match mode {
-            Mode::VerifyCa if authorities.is_none() => Mode::VerifyFull,
+            DatabaseTlsMode::VerifyCa if authorities.is_none() => DatabaseTlsMode::VerifyFull,
             mode => mode,
         };
-        Tls {
+        DatabaseTls {
             mode,
             authorities,
             pair,

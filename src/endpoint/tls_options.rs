@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::UrlError;
-use super::options::{Options, Setting, first, flag};
-use super::tls::Mode;
+use super::options::{UrlOption, UrlOptions, first, flag};
+use super::tls::DatabaseTlsMode;
 use crate::base::percent::decoded;
 
 /// What a URL says about TLS.
 #[derive(Clone)]
-pub(super) struct TlsOptions {
+pub(super) struct UrlTlsOptions {
     /// `Disable`, `Prefer` or `Require`. The check stands apart, because `hold` can make it with `Prefer` too.
-    pub(super) mode: Mode,
+    pub(super) mode: DatabaseTlsMode,
     pub(super) checks_certificate: bool,
     /// Only the authority is checked: see [`waives_name`].
     pub(super) waives_name: bool,
@@ -29,12 +29,12 @@ pub(super) struct TlsOptions {
     /// The option that the job's URL needs, so that its client doesn't insist on TLS.
     pub(super) switch_off: Option<String>,
     /// All this as options for an inner `hold`, spelled so that older versions read them too.
-    pub(super) query: Vec<Setting>,
+    pub(super) query: Vec<UrlOption>,
 }
 
-impl TlsOptions {
-    pub(super) fn with(mode: Mode) -> TlsOptions {
-        TlsOptions {
+impl UrlTlsOptions {
+    pub(super) fn with(mode: DatabaseTlsMode) -> UrlTlsOptions {
+        UrlTlsOptions {
             mode,
             checks_certificate: true,
             waives_name: false,
@@ -49,41 +49,49 @@ impl TlsOptions {
     }
 
     /// Whether an option is about TLS.
-    pub(super) fn is_for_tls(setting: &Setting) -> bool {
+    pub(super) fn is_for_tls(setting: &UrlOption) -> bool {
         let mut starts = "ssl tls truststore keystore trustcertificate clientcertificate".split(' ');
         starts.any(|start| setting.name.starts_with(start)) || setting.is_named(OTHER_NAMES)
     }
 
     /// For `rediss://`.
-    pub(super) fn of_redis(given: &Options) -> TlsOptions {
-        TlsOptions::with(Mode::Require).with_files(given)
+    pub(super) fn of_redis(given: &UrlOptions) -> UrlTlsOptions {
+        UrlTlsOptions::with(DatabaseTlsMode::Require).with_files(given)
     }
 
     /// For PostgreSQL or MySQL. `driver` is `jdbc`, what follows the `+` in the scheme, or nothing.
     pub(super) fn of_database(
-        given: &Options,
+        given: &UrlOptions,
         is_postgres: bool,
         driver: &str,
-    ) -> Result<TlsOptions, UrlError> {
+    ) -> Result<UrlTlsOptions, UrlError> {
         let inherited = from_environment(is_postgres && driver != "jdbc");
         let has_own_mode = given.find("sslmode ssl").is_some();
-        let counts = |one: &&Setting| !has_own_mode || one.name != "sslmode";
+        let counts = |one: &&UrlOption| !has_own_mode || one.name != "sslmode";
         let defaults = inherited.0.iter().filter(counts);
-        let all = Options(defaults.chain(&given.0).cloned().collect());
+        let all = UrlOptions(defaults.chain(&given.0).cloned().collect());
         // Given such a file, SQLAlchemy's drivers for MySQL insist on TLS.
         let has_file = !is_postgres && !driver.is_empty() && all.find("sslca sslcert").is_some();
-        let mode = mode(&all)?.unwrap_or(if has_file { Mode::Require } else { Mode::Prefer });
+        let mode = mode(&all)?.unwrap_or(if has_file {
+            DatabaseTlsMode::Require
+        } else {
+            DatabaseTlsMode::Prefer
+        });
         let own = given.find("sslmode").map(|own| &*own.written_name);
         let name = own.unwrap_or(if is_postgres { "sslmode" } else { "ssl-mode" });
         let off = word_for_off(is_postgres);
         let is_inherited = inherited.find("sslmode").is_some();
-        let mut options = TlsOptions::with(mode);
+        let mut options = UrlTlsOptions::with(mode);
         options.query.extend(match mode {
-            Mode::Disable => Some(Setting::new(name, off)),
-            Mode::Allow | Mode::Prefer => (is_postgres && has_own_mode).then(|| Setting::new(name, "prefer")),
-            Mode::Require | Mode::VerifyCa | Mode::VerifyFull => Some(Setting::new(name, "require")),
+            DatabaseTlsMode::Disable => Some(UrlOption::new(name, off)),
+            DatabaseTlsMode::Allow | DatabaseTlsMode::Prefer => {
+                (is_postgres && has_own_mode).then(|| UrlOption::new(name, "prefer"))
+            }
+            DatabaseTlsMode::Require | DatabaseTlsMode::VerifyCa | DatabaseTlsMode::VerifyFull => {
+                Some(UrlOption::new(name, "require"))
+            }
         });
-        if mode == Mode::Disable {
+        if mode == DatabaseTlsMode::Disable {
             return Ok(options);
         }
         options.switch_off = match driver {
@@ -96,43 +104,47 @@ impl TlsOptions {
     }
 
     /// Only the files count.
-    pub(super) fn always_checking(mode: Mode, given: Options, is_postgres: bool) -> TlsOptions {
+    pub(super) fn always_checking(
+        mode: DatabaseTlsMode,
+        given: UrlOptions,
+        is_postgres: bool,
+    ) -> UrlTlsOptions {
         let mut all = from_environment(is_postgres);
         all.0.extend(given.0);
-        TlsOptions {
+        UrlTlsOptions {
             checks_certificate: true,
-            ..TlsOptions::with(mode).with_files(&all)
+            ..UrlTlsOptions::with(mode).with_files(&all)
         }
     }
 
     /// Follows [`waives_name`]. `given` are all options of a database's URL.
-    pub(super) fn waive_name(&mut self, given: Options, is_postgres: bool) {
+    pub(super) fn waive_name(&mut self, given: UrlOptions, is_postgres: bool) {
         let mut all = from_environment(is_postgres);
         all.0.extend(given.0);
         self.waives_name = self.ca.is_some() && waives_name(&all);
     }
 
     /// The same files, for TLS with a checked certificate.
-    pub(super) fn checking(&self) -> TlsOptions {
+    pub(super) fn checking(&self) -> UrlTlsOptions {
         let mut options = self.clone();
-        options.mode = Mode::Require;
+        options.mode = DatabaseTlsMode::Require;
         options.checks_certificate = true;
         options.query.retain(|one| !one.is_named("sslmode sslcertreqs"));
-        options.query.insert(0, Setting::new("sslmode", "require"));
+        options.query.insert(0, UrlOption::new("sslmode", "require"));
         options
     }
 
-    pub(super) fn off(is_postgres: bool) -> TlsOptions {
-        TlsOptions {
-            query: vec![Setting::new("sslmode", word_for_off(is_postgres))],
-            ..TlsOptions::with(Mode::Disable)
+    pub(super) fn off(is_postgres: bool) -> UrlTlsOptions {
+        UrlTlsOptions {
+            query: vec![UrlOption::new("sslmode", word_for_off(is_postgres))],
+            ..UrlTlsOptions::with(DatabaseTlsMode::Disable)
         }
     }
 
-    fn with_files(mut self, given: &Options) -> TlsOptions {
+    fn with_files(mut self, given: &UrlOptions) -> UrlTlsOptions {
         let mut file = |names: &str| {
             let path = given.get(names).filter(|path| *path != "system")?;
-            self.query.push(Setting::new(first(names), path));
+            self.query.push(UrlOption::new(first(names), path));
             Some(super::named_file(path))
         };
         self.ca = file("sslrootcert sslca sslcacerts sslcafile serversslcert");
@@ -141,10 +153,10 @@ impl TlsOptions {
         let key = file("sslkey sslkeyfile").or(cert.clone());
         self.pair = cert.zip(key);
         // As in the databases' own clients: who takes a connection without TLS gains nothing from a check.
-        self.checks_certificate = self.mode == Mode::Require || self.ca.is_some();
+        self.checks_certificate = self.mode == DatabaseTlsMode::Require || self.ca.is_some();
         if given.0.iter().any(waives_check) {
             self.checks_certificate = false;
-            self.query.push(Setting::new("ssl_cert_reqs", "none"));
+            self.query.push(UrlOption::new("ssl_cert_reqs", "none"));
         }
         let demand = given
             .0
@@ -165,23 +177,23 @@ fn word_for_off(is_postgres: bool) -> &'static str {
 }
 
 /// Reads `NAME=VALUE`.
-pub(super) fn setting(option: &str) -> Setting {
+pub(super) fn parse_option(option: &str) -> UrlOption {
     let (name, value) = option.split_once('=').unwrap_or((option, ""));
-    Setting {
+    UrlOption {
         written_name: name.to_owned(),
-        ..Setting::new(&unescaped(name), &unescaped(value))
+        ..UrlOption::new(&unescaped(name), &unescaped(value))
     }
 }
 
 /// For `ssl={"rejectUnauthorized":true}` of node's mysql2: whether the certificate is to be checked. `None` for
 /// other values, also if the object has more members.
-pub(super) fn checks_as_node(setting: &Setting) -> Option<bool> {
+pub(super) fn checks_as_node(setting: &UrlOption) -> Option<bool> {
     let mut members: BTreeMap<String, bool> = serde_json::from_str(&setting.value).ok()?;
     let checks = members.remove("rejectUnauthorized").unwrap_or(true);
     (setting.name == "ssl" && members.is_empty()).then_some(checks)
 }
 
-fn demands_check(setting: &Setting) -> bool {
+fn demands_check(setting: &UrlOption) -> bool {
     let value = setting.value.to_ascii_lowercase();
     match &*setting.name {
         "sslmode" => value.starts_with("verify"),
@@ -197,15 +209,15 @@ fn demands_check(setting: &Setting) -> bool {
 
 /// Whether the options say that a certificate of the authority in their file needn't have the host's name. The mode alone
 /// doesn't say so, because `verify-ca` checks the name too.
-pub(crate) fn waives_name(options: &Options) -> bool {
-    let mode = options.get("sslmode").and_then(Mode::read);
+pub(crate) fn waives_name(options: &UrlOptions) -> bool {
+    let mode = options.get("sslmode").and_then(DatabaseTlsMode::read);
     let is_asked_for = options.flag(AS_LIBPQ).is_ok_and(|flag| flag == Some(true))
         || options.flag(CHECKS_NAME).is_ok_and(|flag| flag == Some(false));
-    is_asked_for && matches!(mode, Some(Mode::Require | Mode::VerifyCa))
+    is_asked_for && matches!(mode, Some(DatabaseTlsMode::Require | DatabaseTlsMode::VerifyCa))
 }
 
 /// Whether the option says that the certificate is not to be checked.
-fn waives_check(setting: &Setting) -> bool {
+fn waives_check(setting: &UrlOption) -> bool {
     let is = |values: &[&str]| values.contains(&&*setting.value.to_ascii_lowercase());
     match &*setting.name {
         "sslcertreqs" => is(&["none", "cert_none", "0"]),
@@ -225,36 +237,36 @@ pub(super) fn unescaped(text: &str) -> String {
 }
 
 /// The mode that the options ask for, if they do.
-fn mode(given: &Options) -> Result<Option<Mode>, UrlError> {
-    let is_on = |names| given.find(names).is_some_and(Setting::is_on);
+fn mode(given: &UrlOptions) -> Result<Option<DatabaseTlsMode>, UrlError> {
+    let is_on = |names| given.find(names).is_some_and(UrlOption::is_on);
     let Some(setting) = given.find("sslmode").or_else(|| given.find("ssl usessl tls")) else {
         let is_required = is_on("requiressl sslverifycert sslverifyidentity")
             || given
                 .find("sslrootcert")
                 .is_some_and(|file| file.value == "system");
-        let off = is_on("ssldisabled").then_some(Mode::Disable);
-        return Ok(off.or(is_required.then_some(Mode::Require)));
+        let off = is_on("ssldisabled").then_some(DatabaseTlsMode::Disable);
+        return Ok(off.or(is_required.then_some(DatabaseTlsMode::Require)));
     };
     let value = setting.value.to_ascii_lowercase();
     Ok(Some(match &*value {
-        _ if !setting.is_on() || value.starts_with("disable") => Mode::Disable,
+        _ if !setting.is_on() || value.starts_with("disable") => DatabaseTlsMode::Disable,
         "" if setting.name == "sslmode" => return Ok(None),
-        "allow" | "prefer" | "preferred" => Mode::Prefer,
-        "" | "trust" | "no-verify" | "skip-verify" => Mode::Require,
-        _ if flag(&value).is_some() || checks_as_node(setting).is_some() => Mode::Require,
-        _ if value.starts_with("require") || value.starts_with("verify") => Mode::Require,
+        "allow" | "prefer" | "preferred" => DatabaseTlsMode::Prefer,
+        "" | "trust" | "no-verify" | "skip-verify" => DatabaseTlsMode::Require,
+        _ if flag(&value).is_some() || checks_as_node(setting).is_some() => DatabaseTlsMode::Require,
+        _ if value.starts_with("require") || value.starts_with("verify") => DatabaseTlsMode::Require,
         _ => return Err(UrlError::UnknownTlsMode),
     }))
 }
 
 /// libpq's variables, as options.
-fn from_environment(is_read: bool) -> Options {
+fn from_environment(is_read: bool) -> UrlOptions {
     let names = ["sslmode", "sslrootcert", "sslcert", "sslkey"].into_iter();
     let read = |name: &str| {
         let value = super::variable(&format!("PG{}", name.to_ascii_uppercase()))?;
-        is_read.then(|| Setting::new(name, &value))
+        is_read.then(|| UrlOption::new(name, &value))
     };
-    Options(names.filter_map(read).collect())
+    UrlOptions(names.filter_map(read).collect())
 }
 
 const OTHER_NAMES: &str =

@@ -6,31 +6,31 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Gate, Origin, Protocol, read_proxy_header};
-use crate::base::Idle;
-use crate::net::Stream;
+use super::{ClientOrigin, Gate, Protocol, read_proxy_header};
+use crate::base::IdleFlag;
+use crate::net::NetStream;
 use crate::observe::{CutReason, paced};
 
 impl<P: Protocol> Gate<P> {
-    /// Makes the TLS handshake, if the listener has TLS. `None` if it fails or takes longer than `patience`,
+    /// Makes the TLS handshake, if the listener has TLS. `None` if it fails or takes longer than `timeout`,
     /// or if the listener closes first.
     pub async fn accept(
         &self,
         socket: TcpStream,
         peer: SocketAddr,
-        patience: Duration,
-        idle: &Idle,
-    ) -> Option<Stream> {
+        timeout: Duration,
+        idle: &IdleFlag,
+    ) -> Option<NetStream> {
         if self.listener.tls.is_none() {
-            return Some(Stream::tcp(socket));
+            return Some(NetStream::tcp(socket));
         }
         // No request has begun: a stop may end the connection at any moment.
-        idle.rest();
+        idle.set_idle();
         if self.phase.is_closed() {
             return None;
         }
-        let stream = self.handshake(socket, Origin::at(peer), patience).await;
-        idle.wake().then_some(stream)?
+        let stream = self.handshake(socket, ClientOrigin::at(peer), timeout).await;
+        idle.begin_request().then_some(stream)?
     }
 
     /// Like [`Gate::accept`], for a connection that begins with a PROXY header. `timeout` is for both together.
@@ -40,10 +40,10 @@ impl<P: Protocol> Gate<P> {
         peer: SocketAddr,
         header_bytes_max: usize,
         timeout: Duration,
-        idle: &Idle,
-    ) -> Option<(Stream, Origin)> {
+        idle: &IdleFlag,
+    ) -> Option<(NetStream, ClientOrigin)> {
         // No request has begun: a stop may end the connection at any moment.
-        idle.rest();
+        idle.set_idle();
         if self.phase.is_closed() {
             return None;
         }
@@ -52,13 +52,13 @@ impl<P: Protocol> Gate<P> {
             .read_origin(&socket, peer, header_bytes_max, deadline)
             .await?;
         let stream = match self.listener.tls {
-            None => Stream::tcp(socket),
+            None => NetStream::tcp(socket),
             Some(_) => {
                 let time_left = deadline.saturating_duration_since(Instant::now());
                 self.handshake(socket, origin, time_left).await?
             }
         };
-        idle.wake().then_some((stream, origin))
+        idle.begin_request().then_some((stream, origin))
     }
 
     /// Reads the PROXY header. A proxy that only checks the port sends nothing, and gets no line in the log.
@@ -68,11 +68,11 @@ impl<P: Protocol> Gate<P> {
         peer: SocketAddr,
         header_bytes_max: usize,
         deadline: Instant,
-    ) -> Option<Origin> {
+    ) -> Option<ClientOrigin> {
         let mut header = Vec::new();
         let read = timeout_at(deadline, read_proxy_header(socket, header_bytes_max, &mut header)).await;
         match read.unwrap_or(Err(Some("it did not arrive within limits.header_timeout"))) {
-            Ok(addresses) => Some(Origin {
+            Ok(addresses) => Some(ClientOrigin {
                 peer,
                 announced: addresses.map(|addresses| addresses.source),
             }),
@@ -85,9 +85,14 @@ impl<P: Protocol> Gate<P> {
         }
     }
 
-    /// Makes the TLS handshake of a listener that has TLS. `None` if it fails or takes longer than `patience`.
-    pub async fn handshake(&self, socket: TcpStream, origin: Origin, patience: Duration) -> Option<Stream> {
-        let why = match tokio::time::timeout(patience, self.listener.tls.as_ref()?.accept(socket)).await {
+    /// Makes the TLS handshake of a listener that has TLS. `None` if it fails or takes longer than `timeout`.
+    pub async fn handshake(
+        &self,
+        socket: TcpStream,
+        origin: ClientOrigin,
+        timeout: Duration,
+    ) -> Option<NetStream> {
+        let why = match tokio::time::timeout(timeout, self.listener.tls.as_ref()?.accept(socket)).await {
             Ok(Ok(stream)) => return Some(stream),
             Ok(Err(error)) => error.to_string(),
             Err(_elapsed) => {
@@ -95,13 +100,13 @@ impl<P: Protocol> Gate<P> {
                 "it did not end in time".to_owned()
             }
         };
-        self.note_failed_handshake(origin.peer, origin.announced.map(|client| client.ip()), &why);
+        self.record_failed_handshake(origin.peer, origin.announced.map(|client| client.ip()), &why);
         None
     }
 
     /// Counts and logs a TLS handshake that failed. `client` is the client's address, if it is known and not
     /// the peer's.
-    pub fn note_failed_handshake(&self, peer: SocketAddr, client: Option<IpAddr>, why: &str) {
+    pub fn record_failed_handshake(&self, peer: SocketAddr, client: Option<IpAddr>, why: &str) {
         self.handshake_failures.inc();
         let (listener, client) = (&*self.listener.name, client.map(tracing::field::display));
         tracing::debug!(listener, client, %peer, why, "a client's TLS handshake failed");

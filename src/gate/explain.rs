@@ -3,14 +3,14 @@
 use std::fmt::Write;
 use std::net::IpAddr;
 
-use crate::base::{Labels, Reason};
-use crate::config::{EXCLUDED_CLIENT, Listener, LockService};
-use crate::decide::rules::verdict::{Claims, Objection, Verdict};
-use crate::decide::rules::{Allow, Missing, RuleTerms, Scratch};
+use crate::base::{Reason, TokenLabels};
+use crate::config::{EXCLUDED_CLIENT, ListenerConfig, LockServiceConfig};
+use crate::decide::rules::verdict::{RequestClaims, RuleObjection, Verdict};
+use crate::decide::rules::{ClientAllowlist, MissingTokenPolicy, RuleScratch, RuleTerms};
 
 /// A request that a client might send. Each protocol uses the fields that it knows.
 #[derive(Clone, Debug)]
-pub struct Asked {
+pub struct ExplainQuery {
     /// The words of the request: for HTTP the method and the URL, for Redis a command.
     pub words: Vec<String>,
     /// The resource, where it is not named in the words.
@@ -23,9 +23,9 @@ pub struct Asked {
     pub from: IpAddr,
 }
 
-impl Asked {
+impl ExplainQuery {
     /// The client's locks, for a protocol without header fields. `None` if there are other fields.
-    pub(crate) fn labels(&self) -> Option<Labels> {
+    pub(crate) fn labels(&self) -> Option<TokenLabels> {
         let mut words = Vec::new();
         for field in &self.fields {
             let (name, value) = field.split_once(':')?;
@@ -33,21 +33,21 @@ impl Asked {
             prefix.eq_ignore_ascii_case("fencing").then_some(())?;
             words.extend([keyword.as_bytes(), value.trim().as_bytes()]);
         }
-        Labels::read(words.into_iter())
+        TokenLabels::read(words.into_iter())
     }
 }
 
 /// An answer, with one line for each finding. A line begins with its label.
 #[derive(Clone, Debug, Default)]
-pub struct Lines(pub String);
+pub struct ExplainOutput(pub String);
 
-impl Lines {
+impl ExplainOutput {
     /// An answer about this listener.
     #[must_use]
-    pub fn about(listener: &Listener) -> Lines {
-        let mut lines = Lines::default();
-        let place = format!("{} ({} to {})", listener.name, listener.bind, listener.upstream);
-        lines.add("listener", &place);
+    pub fn about(listener: &ListenerConfig) -> ExplainOutput {
+        let mut lines = ExplainOutput::default();
+        let summary = format!("{} ({} to {})", listener.name, listener.bind, listener.upstream);
+        lines.add("listener", &summary);
         if let Some(hosts) = &listener.access.hosts {
             let networks: Vec<_> = hosts.cidr.iter().map(ToString::to_string).collect();
             lines.add("hosts", &format!("only {} can connect", networks.join(", ")));
@@ -62,7 +62,7 @@ impl Lines {
     }
 
     /// Adds the resources and tokens of a session. `unread` is a token that the rule could not read.
-    pub fn add_claims(&mut self, scratch: &Scratch, unread: Option<&str>) {
+    pub fn add_claims(&mut self, scratch: &RuleScratch, unread: Option<&str>) {
         for claim in scratch.claims() {
             let token = claim
                 .token
@@ -76,20 +76,21 @@ impl Lines {
     /// goes through without a comparison.
     pub(crate) fn add_verdict(
         &mut self,
-        unit: Unit,
-        claims: &Claims,
+        unit: VerdictUnit,
+        claims: &RequestClaims,
         rule: Option<&RuleTerms>,
         passes: &str,
     ) {
-        let compared = || rule.map(|rule| unit.compared(rule)).unwrap_or_default();
-        let refused = |objection: Objection| unit.refused(objection.reason(), claims.detail(objection));
+        let compared = || rule.map(|rule| unit.compared_text(rule)).unwrap_or_default();
+        let refused =
+            |objection: RuleObjection| unit.refused_text(objection.reason(), claims.detail(objection));
         let decision = match claims.verdict() {
-            Verdict::Pass if claims.has_foreign_read() => unit.foreign().to_owned(),
+            Verdict::Pass if claims.has_foreign_read() => unit.foreign_read_text().to_owned(),
             Verdict::Pass => passes.to_owned(),
             Verdict::Observe if rule.is_none() => {
                 claims.objection().map_or_else(compared, refused) + OBSERVED_BY_LISTENER
             }
-            Verdict::Observe => claims.objection().map_or_else(compared, refused) + unit.observed(),
+            Verdict::Observe => claims.objection().map_or_else(compared, refused) + unit.observed_text(),
             Verdict::Compare => compared(),
             Verdict::Refuse(objection) => refused(objection),
         };
@@ -98,7 +99,7 @@ impl Lines {
 
     /// Adds whether the client may use the gate's credentials. False if it is refused for its address. A
     /// question has no certificate, so the need for one is only noted.
-    pub fn add_client(&mut self, allow: Option<&Allow>, from: IpAddr) -> bool {
+    pub fn add_client(&mut self, allow: Option<&ClientAllowlist>, from: IpAddr) -> bool {
         let Some(allow) = allow else { return true };
         let is_allowed = allow.fits_address(from);
         if !is_allowed {
@@ -117,7 +118,7 @@ impl Lines {
     /// `lock_of` names any resource's lock.
     pub(crate) fn add_all_locks(
         &mut self,
-        services: &[LockService],
+        services: &[LockServiceConfig],
         lock_of: impl Fn(&str) -> Option<String>,
     ) {
         let findings = self.0.clone();
@@ -147,17 +148,17 @@ impl Lines {
         }
     }
 
-    fn add_once(&mut self, label: &str, what: &str) {
-        let mut line = Lines::default();
-        line.add(label, what);
+    fn add_once(&mut self, label: &str, text: &str) {
+        let mut line = ExplainOutput::default();
+        line.add(label, text);
         if !self.0.contains(&line.0) {
             self.0 += &line.0;
         }
     }
 
     /// Adds a finding.
-    pub fn add(&mut self, label: &str, what: &str) {
-        let _ = writeln!(self.0, "{label:<10}{what}");
+    pub fn add(&mut self, label: &str, text: &str) {
+        let _ = writeln!(self.0, "{label:<10}{text}");
     }
 }
 
@@ -169,7 +170,7 @@ pub(super) const NO_BODY: &str = "a body is only for a listener that speaks HTTP
 
 /// What a verdict is about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Unit {
+pub(crate) enum VerdictUnit {
     Read,
     Write,
     Session,
@@ -177,60 +178,62 @@ pub(crate) enum Unit {
     Transaction,
 }
 
-impl Unit {
+impl VerdictUnit {
     /// What happens to a read with the tokens of other locks.
-    pub(crate) fn foreign(self) -> &'static str {
+    pub(crate) fn foreign_read_text(self) -> &'static str {
         match self {
-            Unit::Read | Unit::Write | Unit::Transaction => {
+            VerdictUnit::Read | VerdictUnit::Write | VerdictUnit::Transaction => {
                 "passes like a read without a token: the client doesn't hold this resource's lock"
             }
-            Unit::Session => "passes: it doesn't hold this resource's lock, so it starts as read-only",
+            VerdictUnit::Session => "passes: it doesn't hold this resource's lock, so it starts as read-only",
         }
     }
 
-    pub(crate) fn refused(self, reason: Reason, detail: &str) -> String {
+    pub(crate) fn refused_text(self, reason: Reason, detail: &str) -> String {
         let end = match self {
-            Unit::Session => "; the session is ended",
-            Unit::Transaction => "; the transaction fails, and the session goes on",
-            Unit::Read | Unit::Write => "",
+            VerdictUnit::Session => "; the session is ended",
+            VerdictUnit::Transaction => "; the transaction fails, and the session goes on",
+            VerdictUnit::Read | VerdictUnit::Write => "",
         };
         format!("refused ({}): {detail}{end}", reason.as_str())
     }
 
-    pub(crate) fn compared(self, rule: &RuleTerms) -> String {
+    pub(crate) fn compared_text(self, rule: &RuleTerms) -> String {
         let wait = rule.drain_timeout;
         let text = match self {
-            Unit::Read | Unit::Write => format!(
+            VerdictUnit::Read | VerdictUnit::Write => format!(
                 "compared: the request is refused (stale-token) if its token is lower than the highest one that the \
                  resource has seen; a higher token raises the mark, and the request waits up to {wait:?} for older writes"
             ),
-            Unit::Transaction => format!(
+            VerdictUnit::Transaction => format!(
                 "compared in each transaction: a token lower than the highest seen for its resource is refused, an equal \
                  one goes on, a higher one raises the mark and waits up to {wait:?} until older transactions are rolled back"
             ),
-            Unit::Session => format!(
+            VerdictUnit::Session => format!(
                 "compared: a token lower than the highest seen for its resource is refused, an equal one goes on, \
                  a higher one raises the mark, cuts older sessions and waits for them, for up to {wait:?}"
             ),
         };
         text + match (rule.missing, self) {
-            (Missing::Deny, _) | (_, Unit::Read) => "",
-            (Missing::Pass, Unit::Write) => {
+            (MissingTokenPolicy::Deny, _) | (_, VerdictUnit::Read) => "",
+            (MissingTokenPolicy::Pass, VerdictUnit::Write) => {
                 "; without a token it passes, and counts as older than all tokens"
             }
-            (Missing::Pass, Unit::Session | Unit::Transaction) => {
+            (MissingTokenPolicy::Pass, VerdictUnit::Session | VerdictUnit::Transaction) => {
                 "; without a token it passes, and counts as older than every token"
             }
-            (Missing::PassUntilFenced, _) => "; without a token it passes until the resource has seen one",
+            (MissingTokenPolicy::PassUntilFenced, _) => {
+                "; without a token it passes until the resource has seen one"
+            }
         }
     }
 
-    pub(crate) fn observed(self) -> &'static str {
+    pub(crate) fn observed_text(self) -> &'static str {
         match self {
-            Unit::Read | Unit::Write => {
+            VerdictUnit::Read | VerdictUnit::Write => {
                 "; the rule only observes: refusals are counted and logged, and the request goes through"
             }
-            Unit::Session | Unit::Transaction => {
+            VerdictUnit::Session | VerdictUnit::Transaction => {
                 "; the rule only observes: this is counted and logged, and the session goes through"
             }
         }

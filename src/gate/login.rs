@@ -6,42 +6,42 @@ use std::sync::Arc;
 
 use super::{Gate, Protocol};
 use crate::base::clock::wall_ms;
-use crate::config::{Client, Comparison};
+use crate::config::{AllowedClient, LoginMatch};
 use crate::observe::paced;
 use crate::report::LoginKind;
-use crate::wire::login::{Flaw, Login};
+use crate::wire::login::{HttpLogin, HttpLoginError};
 
 /// Why a client doesn't get in.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LoginFailure<'g> {
     /// Its address is not in `allow`.
-    Host,
-    Flawed(Flaw),
+    HostNotAllowed,
+    Invalid(HttpLoginError),
     /// No client has this user, access key or token.
     Unknown,
     /// The user or the access key is that of this client.
-    WrongSecret(&'g Client),
+    WrongSecret(&'g AllowedClient),
 }
 
 impl<P: Protocol> Gate<P> {
     /// The first entry of `clients` that has this login.
     #[inline]
-    pub(crate) fn client_with(&self, login: &Login<'_>) -> Result<&Arc<Client>, LoginFailure<'_>> {
+    pub(crate) fn find_client(&self, login: &HttpLogin<'_>) -> Result<&Arc<AllowedClient>, LoginFailure<'_>> {
         let now = || (wall_ms() / 1000).cast_signed();
         match login {
-            Login::Signature(signature) if signature.is_for_s3() => signature.check_time(now())?,
-            Login::Signature(_) => {
-                return Err(Flaw::Malformed("the signature is for another service than s3").into());
+            HttpLogin::Signature(signature) if signature.is_for_s3() => signature.check_time(now())?,
+            HttpLogin::Signature(_) => {
+                return Err(HttpLoginError::Malformed("the signature is for another service than s3").into());
             }
-            Login::UrlOfVersion2(url) => url.check_time(now())?,
-            Login::Password { .. } | Login::Basic(_) | Login::Bearer(_) => {}
+            HttpLogin::SigV2Url(url) => url.check_time(now())?,
+            HttpLogin::Password { .. } | HttpLogin::Basic(_) | HttpLogin::Bearer(_) => {}
         }
         let mut failure = LoginFailure::Unknown;
         for client in &self.listener.access.clients {
             match client.compare(login) {
-                Comparison::Same => return Ok(client),
-                Comparison::WrongSecret => failure = LoginFailure::WrongSecret(client),
-                Comparison::Other => {}
+                LoginMatch::Same => return Ok(client),
+                LoginMatch::WrongSecret => failure = LoginFailure::WrongSecret(client),
+                LoginMatch::Other => {}
             }
         }
         Err(failure)
@@ -59,26 +59,28 @@ impl<P: Protocol> Gate<P> {
         kinds
     }
 
-    pub(crate) fn takes_host(&self, ip: IpAddr) -> bool {
+    pub(crate) fn allows_host(&self, ip: IpAddr) -> bool {
         let hosts = self.listener.access.hosts.as_ref();
         hosts.is_none_or(|hosts| hosts.fits_address(ip))
     }
 
     /// Counts and logs a failure. The log has no text of the client, because even a user's name may be a password.
     #[cold]
-    pub(crate) fn note_failed_login(&self, failure: LoginFailure<'_>, client: IpAddr) {
+    pub(crate) fn record_failed_login(&self, failure: LoginFailure<'_>, client: IpAddr) {
         let listener = &*self.listener.name;
-        let reason = failure.word();
+        let reason = failure.label();
         let detail = failure.detail();
         self.metrics.count_failed_login(listener, reason);
         // Each line has a pace of its own. Many clients first try without a login, and must not hide the others.
         match failure {
-            LoginFailure::Host => paced!(warn, listener, %client, reason, detail, "{FAILED}"),
-            LoginFailure::Flawed(Flaw::Missing) => paced!(info, listener, %client, reason, "{FAILED}"),
-            LoginFailure::WrongSecret(Client { name, .. }) => {
+            LoginFailure::HostNotAllowed => paced!(warn, listener, %client, reason, detail, "{FAILED}"),
+            LoginFailure::Invalid(HttpLoginError::Missing) => {
+                paced!(info, listener, %client, reason, "{FAILED}")
+            }
+            LoginFailure::WrongSecret(AllowedClient { name, .. }) => {
                 paced!(warn, listener, %client, reason, client_login = &**name, "{FAILED}");
             }
-            LoginFailure::Flawed(_) | LoginFailure::Unknown => {
+            LoginFailure::Invalid(_) | LoginFailure::Unknown => {
                 paced!(warn, listener, %client, reason, detail, "{FAILED}");
             }
         }
@@ -87,39 +89,39 @@ impl<P: Protocol> Gate<P> {
 
 impl LoginFailure<'_> {
     /// For the metric, the log and `Fencegate-Login`.
-    pub(crate) fn word(self) -> &'static str {
+    pub(crate) fn label(self) -> &'static str {
         match self {
-            LoginFailure::Host => "host",
+            LoginFailure::HostNotAllowed => "host",
             LoginFailure::Unknown | LoginFailure::WrongSecret(_) => "wrong",
-            LoginFailure::Flawed(Flaw::Missing) => crate::wire::report::NO_LOGIN,
-            LoginFailure::Flawed(Flaw::Malformed(_)) => "malformed",
-            LoginFailure::Flawed(Flaw::Unsigned) => "unsigned",
-            LoginFailure::Flawed(Flaw::Skewed | Flaw::Expired) => "time",
+            LoginFailure::Invalid(HttpLoginError::Missing) => crate::wire::report::NO_LOGIN,
+            LoginFailure::Invalid(HttpLoginError::Malformed(_)) => "malformed",
+            LoginFailure::Invalid(HttpLoginError::Unsigned) => "unsigned",
+            LoginFailure::Invalid(HttpLoginError::Skewed | HttpLoginError::Expired) => "time",
         }
     }
 
     pub(crate) fn detail(self) -> &'static str {
         match self {
-            LoginFailure::Host => "the listener's allow does not include this address",
+            LoginFailure::HostNotAllowed => "the listener's allow does not include this address",
             LoginFailure::Unknown | LoginFailure::WrongSecret(_) => {
                 "none of the listener's clients has this login"
             }
-            LoginFailure::Flawed(Flaw::Missing) => "this listener needs a login",
-            LoginFailure::Flawed(Flaw::Malformed(cure)) => cure,
-            LoginFailure::Flawed(Flaw::Unsigned) => {
+            LoginFailure::Invalid(HttpLoginError::Missing) => "this listener needs a login",
+            LoginFailure::Invalid(HttpLoginError::Malformed(hint)) => hint,
+            LoginFailure::Invalid(HttpLoginError::Unsigned) => {
                 "the signature must cover Host and all x-amz- fields, and Connection must name no signed field"
             }
-            LoginFailure::Flawed(Flaw::Skewed) => {
+            LoginFailure::Invalid(HttpLoginError::Skewed) => {
                 "the signature's time is more than 15 minutes from the gate's; correct the clocks"
             }
-            LoginFailure::Flawed(Flaw::Expired) => "the presigned URL has expired",
+            LoginFailure::Invalid(HttpLoginError::Expired) => "the presigned URL has expired",
         }
     }
 }
 
-impl From<Flaw> for LoginFailure<'_> {
-    fn from(flaw: Flaw) -> Self {
-        LoginFailure::Flawed(flaw)
+impl From<HttpLoginError> for LoginFailure<'_> {
+    fn from(error: HttpLoginError) -> Self {
+        LoginFailure::Invalid(error)
     }
 }
 

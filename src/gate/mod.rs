@@ -9,7 +9,7 @@
 
 mod accept;
 pub mod admission;
-mod any;
+mod erased;
 mod explain;
 mod login;
 mod origin;
@@ -37,43 +37,50 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
-pub(crate) use self::any::ReadSettings;
-pub use self::any::{AnyGate, Part, Settings};
-pub(crate) use self::explain::Unit;
-pub use self::explain::{Asked, Lines};
+pub(crate) use self::erased::SettingsParser;
+pub use self::erased::{AnyGate, AnySettings, CoreListener};
+pub(crate) use self::explain::VerdictUnit;
+pub use self::explain::{ExplainOutput, ExplainQuery};
 pub(crate) use self::login::{LoginFailure, ONLY_READS};
-pub use self::origin::{Origin, read_proxy_header};
-pub use self::phase::Phase;
-pub(crate) use self::session_state::{Held, HolderKey, SessionState, TrackedSession};
+pub use self::origin::{ClientOrigin, read_proxy_header};
+pub use self::phase::ListenerPhase;
+pub(crate) use self::session_state::{HeldToken, HolderKey, SessionState, TrackedSession};
 use self::sessions::OpenSessions;
 pub(crate) use self::sessions::{OUTDATED, OpenSession};
-pub(crate) use self::siblings::Siblings;
-use self::successors::Successor;
+pub(crate) use self::siblings::SiblingGates;
+use self::successors::SuccessorSettings;
 use self::typed::TypedSettings;
-use self::upstream::{Amiss, Following, Guide, OwnLogin, Pool, Route, Search, Slots};
-use crate::base::Idle;
-use crate::config::{self, Configured, Listener, Map, ProtocolEntry, Reader, Section};
-use crate::decide::proof::{Case, Finding};
-use crate::decide::rules::{Mode, Rules, take_over_all};
+use self::upstream::{
+    ConnSlots, OwnLoginStatus, PrimarySearch, PrimaryTracker, SearchHandle, UpstreamPool, UpstreamProbeError,
+    UpstreamRoute,
+};
+use crate::base::IdleFlag;
+use crate::config::{
+    self, CheckedListener, ConfigReader, ConfigSection, KeyMap, ListenerConfig, ProtocolEntry,
+};
+use crate::decide::proof::{OrphanedSession, ProbeFinding};
+use crate::decide::rules::{RuleList, RuleMode, take_over_all};
 use crate::marks::keeper::{CurrentKeeper, WaitLimit};
-use crate::net::Watched;
-use crate::observe::recent::traffic::Traffic;
-use crate::observe::{Decisions, Metrics, UpstreamFailures};
+use crate::net::WatchedFiles;
+use crate::observe::recent::traffic::TrafficRecorder;
+use crate::observe::{DecisionCounters, Metrics, UpstreamFailures};
+#[doc(hidden)]
+pub use crate::released::names::gate::*;
 
 /// A configuration from whose listeners gates can be made.
-pub type Config = config::Config<Box<dyn Settings>>;
+pub type GateConfig = config::Config<Box<dyn AnySettings>>;
 
 /// A configuration with its warnings, or all its problems.
-pub type Loaded = config::Loaded<Box<dyn Settings>>;
+pub type LoadedGateConfig = config::LoadResult<Box<dyn AnySettings>>;
 
 /// A protocol of the table.
-pub type Entry = ProtocolEntry<Box<dyn Settings>>;
+pub type ProtocolTableEntry = ProtocolEntry<Box<dyn AnySettings>>;
 
 /// What the server gives to each gate.
 #[derive(Clone, Debug)]
 pub struct GateContext {
     /// Whether the listener still takes requests.
-    pub phase: Arc<Phase>,
+    pub phase: Arc<ListenerPhase>,
     /// The keeper of this moment.
     pub current_keeper: Arc<CurrentKeeper>,
     /// The metrics.
@@ -98,16 +105,16 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     #[doc(hidden)]
     const JUDGES_SESSIONS_ONCE: bool = false;
     /// The keys of a listener.
-    type Keys: Section;
+    type Keys: ConfigSection;
     /// What is made of the keys.
     type Settings: Debug + Send + Sync + 'static;
     /// The rules of a listener.
-    type Rules: Rules;
+    type Rules: RuleList;
     /// What each core keeps for a gate, for example idle connections.
     type Core: Debug + Send + Sync + 'static;
 
     /// Checks the keys of a listener. `None` means that a problem was reported.
-    fn check(reader: &mut Reader, keys: Self::Keys) -> Option<Configured<Self::Settings>>;
+    fn check(reader: &mut ConfigReader, keys: Self::Keys) -> Option<CheckedListener<Self::Settings>>;
 
     /// The rules of a listener with these settings.
     fn rules(settings: &Self::Settings) -> &Arc<Self::Rules>;
@@ -116,7 +123,7 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     fn max_waiting(settings: &Self::Settings) -> usize;
 
     /// The files of `upstream.credentials`, if the listener has that key.
-    fn credentials(_settings: &Self::Settings) -> Option<Arc<dyn Watched>> {
+    fn credentials(_settings: &Self::Settings) -> Option<Arc<dyn WatchedFiles>> {
         None
     }
 
@@ -124,7 +131,11 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     ///
     /// # Errors
     /// What is wrong with the question.
-    fn explain(listener: &Listener, settings: &Self::Settings, asked: &Asked) -> Result<String, String>;
+    fn explain(
+        listener: &ListenerConfig,
+        settings: &Self::Settings,
+        query: &ExplainQuery,
+    ) -> Result<String, String>;
 
     /// [`Protocol::explain`] for a request with a body.
     ///
@@ -132,9 +143,9 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     /// What is wrong with the question.
     #[doc(hidden)]
     fn explain_with_body(
-        _: &Listener,
+        _: &ListenerConfig,
         _: &Self::Settings,
-        _: &Asked,
+        _: &ExplainQuery,
         _body: &[u8],
     ) -> Result<String, String> {
         Err(explain::NO_BODY.into())
@@ -148,24 +159,24 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
         current_gate: CurrentGate<Self>,
         socket: TcpStream,
         peer: SocketAddr,
-        idle: Arc<Idle>,
+        idle: Arc<IdleFlag>,
     ) -> impl Future<Output = ()> + Send;
 
     /// Tests whether the backend is there and speaks this protocol, as far as that is possible without
     /// changing anything there.
-    fn probe(gate: &Gate<Self>) -> impl Future<Output = Result<(), Amiss>> + Send {
+    fn probe(gate: &Gate<Self>) -> impl Future<Output = Result<(), UpstreamProbeError>> + Send {
         upstream::probe(&gate.listener.upstream)
     }
 
     /// Logs in as the gate's own user, and checks its rights. It changes nothing at the backend.
     #[doc(hidden)]
-    fn try_login(_gate: &Gate<Self>) -> impl Future<Output = OwnLogin> + Send {
-        async { OwnLogin::Absent }
+    fn try_login(_gate: &Gate<Self>) -> impl Future<Output = OwnLoginStatus> + Send {
+        async { OwnLoginStatus::Absent }
     }
 
     /// The task that asks the listener's servers for their roles. `None` if the gate can't ask them.
     #[doc(hidden)]
-    fn search(_guide: Guide, _settings: &Self::Settings) -> Option<Search> {
+    fn search(_search_handle: SearchHandle, _settings: &Self::Settings) -> Option<PrimarySearch> {
         None
     }
 
@@ -185,9 +196,12 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     /// their order. It need not wait for a session to go: it is called again while one is alive. It runs on a
     /// thread that serves no clients, and is dropped after `PROOF_MAX`.
     #[doc(hidden)]
-    fn prove(_gate: &Gate<Self>, cases: &[Arc<Case>]) -> impl Future<Output = Vec<Finding>> + Send {
-        let finding = Finding::Unprovable("its protocol has no sessions".into());
-        std::future::ready(vec![finding; cases.len()])
+    fn prove(
+        _gate: &Gate<Self>,
+        orphans: &[Arc<OrphanedSession>],
+    ) -> impl Future<Output = Vec<ProbeFinding>> + Send {
+        let finding = ProbeFinding::Unprovable("its protocol has no sessions".into());
+        std::future::ready(vec![finding; orphans.len()])
     }
 
     /// Whether the open connections of `gate` fall under `new`, the listener's next gate, with their next
@@ -211,16 +225,19 @@ pub(crate) const PROOF_MAX: Duration = Duration::from_secs(10);
 
 /// The line of a protocol in the table.
 #[must_use]
-pub const fn entry<P: Protocol>() -> Entry {
-    fn read<P: Protocol>(reader: &mut Reader, map: &Map<'_>) -> Option<Configured<Box<dyn Settings>>> {
+pub const fn entry<P: Protocol>() -> ProtocolTableEntry {
+    fn read<P: Protocol>(
+        reader: &mut ConfigReader,
+        map: &KeyMap<'_>,
+    ) -> Option<CheckedListener<Box<dyn AnySettings>>> {
         let keys = P::Keys::read_keys(reader, map)?;
-        let Configured {
+        let CheckedListener {
             listener,
             settings,
             rules,
             fences,
         } = P::check(reader, keys)?;
-        Some(Configured {
+        Some(CheckedListener {
             listener,
             settings: Box::new(TypedSettings::<P>(Arc::new(settings))),
             rules,
@@ -239,7 +256,7 @@ pub const fn entry<P: Protocol>() -> Entry {
 #[derive(Debug)]
 pub struct Gate<P: Protocol> {
     /// The listener.
-    pub listener: Arc<Listener>,
+    pub listener: Arc<ListenerConfig>,
     /// The settings of its protocol.
     pub settings: Arc<P::Settings>,
     /// The keeper of this moment.
@@ -247,7 +264,7 @@ pub struct Gate<P: Protocol> {
     /// The metrics.
     pub metrics: Arc<Metrics>,
     /// Whether the listener still takes requests.
-    pub phase: Arc<Phase>,
+    pub phase: Arc<ListenerPhase>,
     /// How long a stop may take.
     pub shutdown_timeout: Duration,
     /// How many requests may wait at once for older writes.
@@ -255,27 +272,27 @@ pub struct Gate<P: Protocol> {
     /// The sessions that are open under this gate.
     pub(crate) sessions: Arc<OpenSessions<P::Settings>>,
     /// Empty until a reload has replaced or removed this gate.
-    successors: ArcSwap<Vec<Arc<Successor<P::Settings>>>>,
+    successors: ArcSwap<Vec<Arc<SuccessorSettings<P::Settings>>>>,
     /// See [`AnyGate::join`].
-    siblings: OnceLock<Arc<Siblings>>,
+    siblings: OnceLock<Arc<SiblingGates>>,
     /// How many connections to the backend there may be.
-    slots: Arc<Slots>,
+    slots: Arc<ConnSlots>,
     /// Which server the connections go to, if the protocol can have several.
-    following: Option<Following>,
+    primary_tracker: Option<PrimaryTracker>,
     /// TLS handshakes of clients that failed.
     handshake_failures: Counter,
     /// The counters of each rule, by its index. If some requests fall under no rule, their counters come
     /// last.
-    decisions: Vec<Decisions>,
+    decisions: Vec<DecisionCounters>,
     /// The requests that the listener has observed, refused or left unmatched.
-    pub(crate) traffic: Arc<Traffic>,
+    pub(crate) traffic: Arc<TrafficRecorder>,
 }
 
 impl<P: Protocol> Gate<P> {
     /// The gate of a listener. `before` are those whose clients may come to it now. It keeps to
     /// `max_connections` together with the first of them.
     fn new(
-        listener: Arc<Listener>,
+        listener: Arc<ListenerConfig>,
         settings: Arc<P::Settings>,
         context: &GateContext,
         before: &[&Gate<P>],
@@ -285,7 +302,7 @@ impl<P: Protocol> Gate<P> {
             take_over_all(&**rules, before.iter().map(|before| P::rules(&before.settings)));
         }
         let metrics = &context.metrics;
-        let decisions = |rule: &str, mode: Mode| metrics.decisions(&listener.name, rule, mode.as_str());
+        let decisions = |rule: &str, mode: RuleMode| metrics.decisions(&listener.name, rule, mode.as_str());
         let by_rule = rules.terms().map(|rule| decisions(&rule.name, rule.mode));
         let unmatched = (!rules.take_all()).then(|| decisions("", listener.mode()));
         let slots_before = before
@@ -295,22 +312,22 @@ impl<P: Protocol> Gate<P> {
         let replaced = before
             .first()
             .filter(|before| Arc::ptr_eq(&before.phase, &context.phase));
-        let following = P::FAILS_OVER.then(|| {
-            let before = replaced.and_then(|before| before.following.as_ref());
-            let process = (metrics, context.current_keeper.memos());
-            Following::start(&listener, Some(process), before, |guide| {
-                P::search(guide, &settings)
+        let tracker = P::FAILS_OVER.then(|| {
+            let before = replaced.and_then(|before| before.primary_tracker.as_ref());
+            let process = (metrics, context.current_keeper.metadata_lists());
+            PrimaryTracker::start(&listener, Some(process), before, |search_handle| {
+                P::search(search_handle, &settings)
             })
         });
         Gate {
-            following,
+            primary_tracker: tracker,
             traffic: traffic::record_for(&listener, &**rules, replaced.copied()),
             sessions: Arc::default(),
             successors: ArcSwap::default(),
             siblings: OnceLock::new(),
             decisions: by_rule.chain(unmatched).collect(),
             wait_limit: WaitLimit::new(P::max_waiting(&settings)),
-            slots: Slots::of(&listener.upstream, slots_before),
+            slots: ConnSlots::of(&listener.upstream, slots_before),
             handshake_failures: metrics.tls.handshake_failures(&listener.name),
             current_keeper: Arc::clone(&context.current_keeper),
             metrics: Arc::clone(metrics),
@@ -322,34 +339,35 @@ impl<P: Protocol> Gate<P> {
     }
 
     /// The gates of all listeners.
-    pub(crate) fn siblings(&self) -> &Siblings {
+    pub(crate) fn siblings(&self) -> &SiblingGates {
         self.siblings.get_or_init(Arc::default)
     }
 
     /// How long sessions may go on after the listener has closed.
     #[must_use]
-    pub fn session_patience(&self) -> Duration {
-        let patience = Phase::session_patience(self.shutdown_timeout, self.listener.upstream.settle_after);
-        self.phase.patience_left(patience)
+    pub fn session_grace_period(&self) -> Duration {
+        let grace_period =
+            ListenerPhase::session_grace_period(self.shutdown_timeout, self.listener.upstream.settle_after);
+        self.phase.grace_period_left(grace_period)
     }
 
     /// One core's connections to the backend.
     #[must_use]
-    pub fn pool(&self) -> Pool {
-        Pool::new(&self.listener, Arc::clone(&self.slots)).along(self.route())
+    pub fn pool(&self) -> UpstreamPool {
+        UpstreamPool::new(&self.listener, Arc::clone(&self.slots)).with_route(self.route())
     }
 
     /// The way to the backend's primary, if the protocol can have several servers.
-    pub(crate) fn route(&self) -> Option<&Arc<Route>> {
-        self.following.as_ref().map(Following::route)
+    pub(crate) fn route(&self) -> Option<&Arc<UpstreamRoute>> {
+        self.primary_tracker.as_ref().map(PrimaryTracker::route)
     }
 
     /// The backend for a request about a session that this gate doesn't know. Soon after a failover that is no
     /// server: the session may have been on the old primary.
-    pub(crate) fn settled_upstream(&self) -> config::Upstream {
+    pub(crate) fn stable_upstream(&self) -> config::UpstreamConfig {
         let (upstream, server) = (
             &self.listener.upstream,
-            self.route().and_then(|route| route.settled_server()),
+            self.route().and_then(|route| route.stable_server()),
         );
         upstream.at(server.as_ref().unwrap_or(&upstream.url))
     }
@@ -358,20 +376,20 @@ impl<P: Protocol> Gate<P> {
     ///
     /// # Errors
     /// There is no primary.
-    pub(crate) async fn primary(&self) -> Result<config::Upstream, Amiss> {
-        match &self.following {
-            Some(following) => following.primary().await,
+    pub(crate) async fn primary(&self) -> Result<config::UpstreamConfig, UpstreamProbeError> {
+        match &self.primary_tracker {
+            Some(tracker) => tracker.primary().await,
             None => Ok(self.listener.upstream.clone()),
         }
     }
 
     /// The counters of the rule with this index, or of the requests that no rule takes.
     #[must_use]
-    pub fn decisions(&self, rule: Option<usize>) -> &Decisions {
+    pub fn decisions(&self, rule: Option<usize>) -> &DecisionCounters {
         &self.decisions[rule.unwrap_or(self.decisions.len() - 1)]
     }
 
-    /// For the failures of the store that end in no refusal. [`Decisions::count_refused`] counts the others.
+    /// For the failures of the store that end in no refusal. [`DecisionCounters::count_refused`] counts the others.
     pub(crate) fn upstream_failures(&self) -> &UpstreamFailures {
         &self.decisions(None).upstream_failures
     }
@@ -381,7 +399,7 @@ impl<P: Protocol> Gate<P> {
     pub(crate) fn check_duration(&self, writes: u64, took: Duration, client: IpAddr) {
         let settle_after = self.listener.upstream.settle_after;
         if took > settle_after {
-            self.traffic.note_write_time(took);
+            self.traffic.record_write_time(took);
             self.decisions(None)
                 .warnings
                 .slow_writes(writes, took, settle_after, client);

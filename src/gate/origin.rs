@@ -5,22 +5,22 @@ use std::net::{IpAddr, SocketAddr};
 
 use tokio::net::TcpStream;
 
-use crate::wire::proxy::{self, Addresses, Header};
+use crate::wire::proxy::{self, ProxyAddresses, ProxyHeader};
 
 /// The client of a session.
 #[derive(Clone, Copy, Debug)]
-pub struct Origin {
+pub struct ClientOrigin {
     /// The address from which the connection comes.
     pub peer: SocketAddr,
     /// The client's address in the PROXY header.
     pub announced: Option<SocketAddr>,
 }
 
-impl Origin {
+impl ClientOrigin {
     /// A connection from this address, before any PROXY header.
     #[must_use]
-    pub fn at(peer: SocketAddr) -> Origin {
-        Origin {
+    pub fn at(peer: SocketAddr) -> ClientOrigin {
+        ClientOrigin {
             peer,
             announced: None,
         }
@@ -32,7 +32,7 @@ impl Origin {
         self.peer.ip().to_canonical()
     }
 
-    /// The client's address, for logs. The rules use [`Origin::peer`], because a PROXY header proves nothing.
+    /// The client's address, for logs. The rules use [`ClientOrigin::peer`], because a PROXY header proves nothing.
     #[must_use]
     pub fn client(&self) -> IpAddr {
         self.announced
@@ -51,17 +51,17 @@ pub async fn read_proxy_header(
     socket: &TcpStream,
     max: usize,
     header: &mut Vec<u8>,
-) -> Result<Option<Addresses>, Option<&'static str>> {
-    let mut room = [0; 4096];
+) -> Result<Option<ProxyAddresses>, Option<&'static str>> {
+    let mut buffer = [0; 4096];
     loop {
-        if let Some((whole, _)) = Header::parse(header, max).map_err(|malformed| Some(malformed.0))? {
+        if let Some((whole, _)) = ProxyHeader::parse(header, max).map_err(|malformed| Some(malformed.0))? {
             return Ok(whole.addresses);
         }
-        let wanted = proxy::wanted(header).min(room.len());
-        match socket.try_read(&mut room[..wanted]) {
+        let wanted = proxy::wanted(header).min(buffer.len());
+        match socket.try_read(&mut buffer[..wanted]) {
             Ok(0) if header.is_empty() => return Err(None),
             Ok(0) => return Err(Some("the connection ended within its PROXY header")),
-            Ok(read) => header.extend_from_slice(&room[..read]),
+            Ok(read) => header.extend_from_slice(&buffer[..read]),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 socket.readable().await.map_err(|_| None)?;
             }

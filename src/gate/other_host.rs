@@ -16,14 +16,14 @@ use tokio::time::timeout;
 
 use super::{Gate, LoginFailure, Protocol};
 use crate::base::Reason;
-use crate::decide::rules::Rules;
-use crate::wire::destination::Answer;
+use crate::decide::rules::RuleList;
+use crate::wire::destination::PrefaceResponse;
 use crate::wire::postgres::{self, FirstPacket};
 use crate::wire::refusal::OTHER_HOST;
 use crate::wire::{mysql, preface};
 
 /// All that a refusal knows of its listener and its client.
-struct Refusing {
+struct HostRefusal {
     protocol: &'static str,
     has_tls: bool,
     knows_s3: bool,
@@ -38,11 +38,11 @@ impl<P: Protocol> Gate<P> {
         mut socket: TcpStream,
         ip: IpAddr,
     ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        self.note_failed_login(LoginFailure::Host, ip);
-        let Ok(place) = PLACES.try_acquire() else {
+        self.record_failed_login(LoginFailure::HostNotAllowed, ip);
+        let Ok(permit) = PERMITS.try_acquire() else {
             return Box::pin(ready(()));
         };
-        let refusing = Refusing {
+        let refusal = HostRefusal {
             protocol: P::WORD,
             has_tls: self.listener.tls.is_some(),
             knows_s3: P::rules(&self.settings).former().s3.is_some(),
@@ -51,24 +51,24 @@ impl<P: Protocol> Gate<P> {
             ),
         };
         Box::pin(async move {
-            let _ends_either_way = timeout(TIME_MAX, refusing.tell(&mut socket)).await;
-            drop(place);
+            let _ends_either_way = timeout(TIME_MAX, refusal.send(&mut socket)).await;
+            drop(permit);
         })
     }
 }
 
-impl Refusing {
-    async fn tell(&self, socket: &mut TcpStream) -> std::io::Result<()> {
-        let answer = match self.protocol {
+impl HostRefusal {
+    async fn send(&self, socket: &mut TcpStream) -> std::io::Result<()> {
+        let response = match self.protocol {
             // The server speaks first, and before TLS.
             "mysql" => Some(mysql::error(0, &format!("fencegate: {}", self.text()))),
             "postgres" => Some(self.for_postgres(socket).await?),
-            _ => self.for_start(&receive(socket).await?),
+            _ => self.for_first_bytes(&receive(socket).await?),
         };
-        let Some(answer) = answer else {
+        let Some(response) = response else {
             return socket2::SockRef::from(&*socket).set_linger(Some(Duration::ZERO));
         };
-        socket.write_all(&answer).await?;
+        socket.write_all(&response).await?;
         socket.shutdown().await?;
         // Unread bytes would turn the close into a reset, which can overtake the answer.
         copy(&mut socket.take(DISCARDED_BYTES_MAX), &mut sink())
@@ -107,7 +107,7 @@ impl Refusing {
     }
 
     /// `None` if the client would take any answer for the store's.
-    fn for_start(&self, start: &[u8]) -> Option<Vec<u8>> {
+    fn for_first_bytes(&self, start: &[u8]) -> Option<Vec<u8>> {
         match self.protocol {
             _ if self.has_tls => Some(ACCESS_DENIED.into()),
             "http" if start.starts_with(b"PRI ") => Some(self.for_http2()),
@@ -115,8 +115,11 @@ impl Refusing {
             "redis" => Some(format!("-FENCED {}: {}\r\n", OTHER_HOST.replace('-', " "), self.detail).into()),
             _ => {
                 // Only a first line with a destination waits for an answer.
-                preface::parse_with_rest(start, START_BYTES).ok()?.1.destination?;
-                Some(Answer::Refused(self.text()).line().into())
+                preface::parse_with_extras(start, START_BYTES)
+                    .ok()?
+                    .1
+                    .destination?;
+                Some(PrefaceResponse::Refused(self.text()).line().into())
             }
         }
     }
@@ -159,8 +162,8 @@ impl Refusing {
             let len = (payload.len() as u32).to_be_bytes();
             [&len[1..], &[kind, 0, 0, 0, 0, 0], payload].concat()
         };
-        let farewell = [&NO_STREAM[..], &REFUSED_STREAM, self.text().as_bytes()].concat();
-        [frame(SETTINGS, &[]), frame(GOAWAY, &farewell)].concat()
+        let goaway = [&NO_STREAM[..], &REFUSED_STREAM, self.text().as_bytes()].concat();
+        [frame(SETTINGS, &[]), frame(GOAWAY, &goaway)].concat()
     }
 
     fn text(&self) -> String {
@@ -178,7 +181,7 @@ async fn receive(socket: &mut TcpStream) -> std::io::Result<Vec<u8>> {
 }
 
 /// Further connections are closed at once, so that other hosts can't use up the open files of the process.
-static PLACES: Semaphore = Semaphore::const_new(16);
+static PERMITS: Semaphore = Semaphore::const_new(16);
 const TIME_MAX: Duration = Duration::from_secs(2);
 const START_BYTES: usize = 2048;
 const DISCARDED_BYTES_MAX: u64 = 256 << 10;

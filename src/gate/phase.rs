@@ -11,50 +11,50 @@ use super::session_state::SessionStates;
 
 /// How far a listener's stop has come. A listener keeps it when it gets a new gate.
 #[derive(Debug)]
-pub struct Phase {
+pub struct ListenerPhase {
     draining: AtomicBool,
     /// Whether the sessions have had their time already, before the listener closed.
-    hurried: AtomicBool,
+    is_grace_shortened: AtomicBool,
     created: Instant,
     /// When the listener closed: milliseconds after `created`, plus one. Zero until then.
     closed_ms: AtomicU64,
     /// Wakes tasks at each step.
-    told: Notify,
+    changed: Notify,
     /// Wakes tasks at the last step only.
     closing: Notify,
     /// The sessions that a stop may have to wait for.
     pub(crate) sessions: SessionStates,
 }
 
-impl Default for Phase {
+impl Default for ListenerPhase {
     fn default() -> Self {
-        Phase {
+        ListenerPhase {
             draining: AtomicBool::new(false),
-            hurried: AtomicBool::new(false),
+            is_grace_shortened: AtomicBool::new(false),
             created: Instant::now(),
             closed_ms: AtomicU64::new(0),
-            told: Notify::new(),
+            changed: Notify::new(),
             closing: Notify::new(),
             sessions: SessionStates::default(),
         }
     }
 }
 
-impl Phase {
+impl ListenerPhase {
     /// How long sessions go on after a hurried close.
-    pub(crate) const MOMENT: Duration = Duration::from_millis(500);
+    pub(crate) const SHORT_GRACE: Duration = Duration::from_millis(500);
 
     /// From now on each connection is closed with its next answer, where the protocol can announce that.
     /// Requests are still taken.
     pub fn drain(&self) {
         self.draining.store(true, Ordering::SeqCst);
-        self.told.notify_waiters();
+        self.changed.notify_waiters();
     }
 
     /// Begins the drain, or takes it back.
     pub(crate) fn set_draining(&self, is_draining: bool) {
         if self.draining.swap(is_draining, Ordering::SeqCst) != is_draining {
-            self.told.notify_waiters();
+            self.changed.notify_waiters();
         }
     }
 
@@ -66,22 +66,22 @@ impl Phase {
         self.closing.notify_waiters();
     }
 
-    /// The sessions have had their time to finish, so they get only a moment after [`Phase::close`].
-    pub(crate) fn hurry(&self) {
-        self.hurried.store(true, Ordering::SeqCst);
+    /// The sessions have had their time to finish, so they get only a moment after [`ListenerPhase::close`].
+    pub(crate) fn shorten_grace(&self) {
+        self.is_grace_shortened.store(true, Ordering::SeqCst);
     }
 
-    /// How long sessions may go on after [`Phase::close`], if a stop gives them `patience` in all.
-    pub(crate) fn patience_left(&self, patience: Duration) -> Duration {
-        match self.hurried.load(Ordering::Relaxed) {
-            true => patience.min(Phase::MOMENT),
-            false => patience,
+    /// How long sessions may go on after [`ListenerPhase::close`], if a stop gives them `grace_period` in all.
+    pub(crate) fn grace_period_left(&self, grace_period: Duration) -> Duration {
+        match self.is_grace_shortened.load(Ordering::Relaxed) {
+            true => grace_period.min(ListenerPhase::SHORT_GRACE),
+            false => grace_period,
         }
     }
 
     /// How long sessions may go on when the process stops: half of `shutdown_timeout`, or less if the doubt
     /// of a lost session would not end in the rest of it.
-    pub(crate) fn session_patience(shutdown_timeout: Duration, settle_after: Duration) -> Duration {
+    pub(crate) fn session_grace_period(shutdown_timeout: Duration, settle_after: Duration) -> Duration {
         match shutdown_timeout.saturating_sub(settle_after) {
             Duration::ZERO => shutdown_timeout / 2,
             spare => spare.min(shutdown_timeout / 2),
@@ -110,32 +110,32 @@ impl Phase {
     }
 
     /// Ends at the next step. Call it before looking at the state, or a step in between is missed.
-    fn next(&self) -> Notified<'_> {
-        self.told.notified()
+    fn next_change(&self) -> Notified<'_> {
+        self.changed.notified()
     }
 
-    /// Ends at [`Phase::close`]. Call it before looking at the state, or a close in between is missed.
+    /// Ends at [`ListenerPhase::close`]. Call it before looking at the state, or a close in between is missed.
     pub fn closing(&self) -> Notified<'_> {
         self.closing.notified()
     }
 
-    /// Waits for [`Phase::drain`].
+    /// Waits for [`ListenerPhase::drain`].
     pub async fn drained(&self) {
-        self.until(Phase::is_draining).await;
+        self.until(ListenerPhase::is_draining).await;
     }
 
-    /// Waits for [`Phase::close`].
+    /// Waits for [`ListenerPhase::close`].
     pub async fn closed(&self) {
-        self.until(Phase::is_closed).await;
+        self.until(ListenerPhase::is_closed).await;
     }
 
-    async fn until(&self, reached: fn(&Phase) -> bool) {
+    async fn until(&self, reached: fn(&ListenerPhase) -> bool) {
         loop {
-            let told = self.next();
+            let changed = self.next_change();
             if reached(self) {
                 return;
             }
-            told.await;
+            changed.await;
         }
     }
 }

@@ -6,13 +6,13 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use super::{Gate, Protocol, upstream};
-use crate::config::Target;
+use crate::config::UpstreamTarget;
 
 /// Owns one core's attempt for one listener. Dropping it ends the attempt.
 #[derive(Debug, Default)]
-pub(super) struct Recheck(Mutex<JoinSet<()>>);
+pub(super) struct RecheckTask(Mutex<JoinSet<()>>);
 
-impl Recheck {
+impl RecheckTask {
     /// Starts an attempt if one is due, and this core's last one has ended.
     pub(super) fn start_if_due<P: Protocol>(&self, gate: &Arc<Gate<P>>) {
         let mut attempt = self.0.lock();
@@ -27,10 +27,10 @@ async fn recheck<P: Protocol>(gate: Arc<Gate<P>>) {
     let backend = &gate.listener.upstream;
     let is_reachable = match backend.url.target {
         // A probe only looks for the socket's file, which a crashed server leaves behind.
-        Target::Unix { .. } => upstream::connect(backend).await.is_ok(),
-        Target::Tcp { .. } => P::probe(&gate).await.is_ok(),
+        UpstreamTarget::Unix { .. } => upstream::connect(backend).await.is_ok(),
+        UpstreamTarget::Tcp { .. } => P::probe(&gate).await.is_ok(),
     };
     if is_reachable {
-        gate.slots.reachability.note_success();
+        gate.slots.reachability.record_success();
     }
 }

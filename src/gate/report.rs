@@ -1,52 +1,53 @@
 //! Answers the questions of `wire/report.rs` from the claims of a write. No token is compared.
 
 use super::{Gate, Protocol};
-use crate::config::Url;
-use crate::decide::fence::Step;
-use crate::decide::proof::{Finding, NoProof};
-use crate::decide::rules::verdict::{Claims, Fault, Merged, Verdict};
-use crate::decide::rules::{Miss, Mode, Rules, Scope};
-use crate::marks::keeper::{Awaited, Keeper};
-use crate::report::{PerTransaction, Proof, Report, Resource, Wait, server_id};
-use crate::wire::report::Fencing;
+use crate::config::UpstreamUrl;
+use crate::decide::fence::FenceStep;
+use crate::decide::proof::{NoProofReason, ProbeFinding};
+use crate::decide::rules::verdict::{MergedClaim, ObjectionKind, RequestClaims, Verdict};
+use crate::decide::rules::{NearMiss, RuleList, RuleMode, TokenScope};
+use crate::marks::keeper::{Keeper, RaiseBlocker};
+use crate::report::{GateReport, PerTransaction, ProofStatus, ReportedResource, ReportedWait, server_id};
+use crate::wire::report::FencingStatus;
 
 /// Whether the token of a write with these claims is compared for all that it changes.
-pub(crate) fn fencing(claims: &Claims) -> Fencing {
+pub(crate) fn fencing(claims: &RequestClaims) -> FencingStatus {
     // A resource is protected if one rule enforces its fence, even if another only observes it.
     let is_enforced = |name: &str| claims.enforced().any(|claim| claim.resource == name);
-    let is_loose =
-        |claim: Merged<'_>| claim.write && claim.mode == Mode::Observe && !is_enforced(claim.resource);
+    let is_loose = |claim: MergedClaim<'_>| {
+        claim.write && claim.mode == RuleMode::Observe && !is_enforced(claim.resource)
+    };
     if claims.writes_unmatched() {
-        Fencing::Unmatched
+        FencingStatus::Unmatched
     } else if claims.is_observed() && (claims.verdict() == Verdict::Observe || claims.all().any(is_loose)) {
-        Fencing::Observed
+        FencingStatus::Observed
     } else if claims.is_uncompared() {
-        Fencing::Unread
+        FencingStatus::Unread
     } else if claims.is_exempt() {
-        Fencing::Exempt
+        FencingStatus::Exempt
     } else {
-        Fencing::Ok
+        FencingStatus::Ok
     }
 }
 
 /// What a finding about the asking client's own session says about the rights for proof. `rights` is the cure.
-pub(crate) fn proof_of(finding: Option<Finding>, works: &str, rights: &str) -> Proof {
+pub(crate) fn proof_of(finding: Option<ProbeFinding>, works: &str, rights: &str) -> ProofStatus {
     match finding {
-        Some(Finding::Gone) => Proof::Works(works.into()),
-        Some(Finding::Unprovable(NoProof::Uncovered(why))) => Proof::Unused(why.to_string()),
-        Some(Finding::Unprovable(why)) => Proof::Fails(why.to_string()),
-        Some(Finding::Alive) | None => {
-            Proof::Fails(format!("the gate can't end the job's session; {rights}"))
+        Some(ProbeFinding::Gone) => ProofStatus::Works(works.into()),
+        Some(ProbeFinding::Unprovable(NoProofReason::Uncovered(why))) => ProofStatus::Unused(why.to_string()),
+        Some(ProbeFinding::Unprovable(why)) => ProofStatus::Fails(why.to_string()),
+        Some(ProbeFinding::Alive) | None => {
+            ProofStatus::Fails(format!("the gate can't end the job's session; {rights}"))
         }
     }
 }
 
 impl<P: Protocol> Gate<P> {
     /// The report on a question's write. `miss` is called if no rule matches.
-    pub(crate) fn report_on(&self, claims: &Claims, miss: impl FnOnce() -> Miss) -> Report {
+    pub(crate) fn report_on(&self, claims: &RequestClaims, miss: impl FnOnce() -> NearMiss) -> GateReport {
         let rules = P::rules(&self.settings);
         let keeper = self.current_keeper.get();
-        let resource = |claim: Merged<'_>| Resource {
+        let resource = |claim: MergedClaim<'_>| ReportedResource {
             name: claim.resource.to_owned(),
             lock: rules.former().guards.name_of(claim.resource),
             magnitude: keeper
@@ -61,12 +62,12 @@ impl<P: Protocol> Gate<P> {
         };
         let guards = &rules.former().guards;
         // A question has no token, and names no lock.
-        let is_of_question = |fault| match fault {
-            Fault::WrongLock => guards.requires_names(),
-            other => matches!(other, Fault::Missing | Fault::Malformed(_)),
+        let is_caused_by_query = |fault| match fault {
+            ObjectionKind::WrongLock => guards.requires_names(),
+            other => matches!(other, ObjectionKind::Missing | ObjectionKind::Malformed(_)),
         };
         let refusal = match claims.verdict() {
-            Verdict::Refuse(objection) if !is_of_question(objection.fault) => Some(format!(
+            Verdict::Refuse(objection) if !is_caused_by_query(objection.kind) => Some(format!(
                 "{}: {}",
                 objection.reason().as_str(),
                 claims.detail(objection)
@@ -76,15 +77,15 @@ impl<P: Protocol> Gate<P> {
         let miss = claims.rule().is_none().then(miss).unwrap_or_default();
         let url = &self.listener.upstream.url;
         let listed = url
-            .several()
+            .server_list()
             .map_or_else(|| vec![url.clone()], |several| several.hosts);
         let servers = listed
             .into_iter()
             .chain(self.route().and_then(|route| route.server()));
-        let id = |server: Url| Some(server_id(server.to_string().split_once("://")?.1));
-        Report {
+        let id = |server: UpstreamUrl| Some(server_id(server.to_string().split_once("://")?.1));
+        GateReport {
             fencing: match fencing(claims) {
-                Fencing::Unread => Fencing::Ok,
+                FencingStatus::Unread => FencingStatus::Ok,
                 other => other,
             },
             refusal,
@@ -106,7 +107,7 @@ impl<P: Protocol> Gate<P> {
             per_transaction: claims
                 .rule()
                 .and_then(|index| rules.terms().nth(index))
-                .filter(|rule| rules.former().scope(rule) == Scope::Transaction)
+                .filter(|rule| rules.former().scope(rule) == TokenScope::Transaction)
                 .map(|rule| PerTransaction {
                     passes_without_token: rule.may_pass_without_token(),
                     token_names: Vec::new(),
@@ -117,16 +118,16 @@ impl<P: Protocol> Gate<P> {
 }
 
 /// What requests wait for at the resources of these claims.
-fn wait(claims: &Claims, keeper: &Keeper) -> Option<Wait> {
+fn wait(claims: &RequestClaims, keeper: &Keeper) -> Option<ReportedWait> {
     claims.enforced().find_map(|claim| {
         let step = keeper.step_with_waiters(claim.resource)?;
-        Some(match keeper.awaited(claim.resource) {
-            Some((Awaited::Session, _)) => Wait::OldSession,
-            Some((Awaited::EarlierRun | Awaited::LostMarks, _)) => Wait::EarlierRun,
-            Some((Awaited::Gates, _)) => Wait::OtherGates,
-            Some((Awaited::AbandonedWrite | Awaited::Closed(_), _)) => Wait::OlderWrites,
-            None if matches!(step, Step::Draining) => Wait::OlderWrites,
-            None => Wait::Marks,
+        Some(match keeper.blocker_of(claim.resource) {
+            Some((RaiseBlocker::Session, _)) => ReportedWait::OldSession,
+            Some((RaiseBlocker::EarlierRun | RaiseBlocker::LostMarks, _)) => ReportedWait::EarlierRun,
+            Some((RaiseBlocker::Gates, _)) => ReportedWait::OtherGates,
+            Some((RaiseBlocker::AbandonedWrite | RaiseBlocker::Closed(_), _)) => ReportedWait::OlderWrites,
+            None if matches!(step, FenceStep::Draining) => ReportedWait::OlderWrites,
+            None => ReportedWait::Marks,
         })
     })
 }

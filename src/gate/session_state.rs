@@ -15,13 +15,13 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::base::{Token, TokenFormat};
-use crate::config::Listener;
-use crate::decide::rules::Missing;
-use crate::decide::rules::verdict::Claims;
-use crate::marks::keeper::{Ask, Keeper};
-use crate::observe::statement::Stated;
+use crate::config::ListenerConfig;
+use crate::decide::rules::MissingTokenPolicy;
+use crate::decide::rules::verdict::RequestClaims;
+use crate::marks::keeper::{FenceClaim, Keeper};
+use crate::observe::statement::RawStatement;
 
-/// The open sessions of one listener. They are a part of the public [`super::Phase`], which has to stay `UnwindSafe`.
+/// The open sessions of one listener. They are a part of the public [`super::ListenerPhase`], which has to stay `UnwindSafe`.
 #[derive(Debug, Default)]
 pub(crate) struct SessionStates(AssertUnwindSafe<Mutex<Vec<Weak<SessionState>>>>);
 
@@ -36,13 +36,13 @@ pub(crate) struct SessionState {
     /// How long the doubt can last if the session is cut.
     pub(crate) settle_after: Duration,
     /// `None` until the client has sent its login or preface.
-    client: Mutex<Option<Client>>,
-    is_at_rest: AtomicBool,
-    /// It was at rest since [`SessionState::watch`].
-    has_rested: AtomicBool,
-    closes_at_rest: AtomicBool,
+    client: Mutex<Option<SessionClient>>,
+    is_idle: AtomicBool,
+    /// It was at rest since [`SessionState::watch_transaction`].
+    has_been_idle: AtomicBool,
+    closes_when_idle: AtomicBool,
     /// It stands for the requests of one connection or stream, one after the other.
-    is_of_requests: bool,
+    tracks_requests: bool,
     is_between_requests: AtomicBool,
     /// The session was open when the present report of the listener's traffic began.
     pub(super) predates_report: AtomicBool,
@@ -51,24 +51,24 @@ pub(crate) struct SessionState {
 }
 
 #[derive(Debug)]
-struct Client {
+struct SessionClient {
     address: IpAddr,
-    stated: Arc<Stated>,
-    holds: Option<Box<Holding>>,
+    stated: Arc<RawStatement>,
+    held_token: Option<Box<OwnedHeldToken>>,
 }
 
 /// A token that counts for a whole session or request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Held<'a> {
+pub(crate) struct HeldToken<'a> {
     /// One of its resources. A Redis connection has none before its first key.
     pub(crate) resource: Option<&'a str>,
     pub(crate) token: Token,
     pub(crate) format: TokenFormat,
 }
 
-/// A copy of a [`Held`].
+/// A copy of a [`HeldToken`].
 #[derive(Clone, Debug)]
-pub(crate) struct Holding {
+pub(crate) struct OwnedHeldToken {
     /// Empty if it is not known.
     resource: String,
     pub(crate) token: Token,
@@ -84,12 +84,12 @@ pub(crate) enum HolderKey {
     Lock(Vec<u8>),
 }
 
-impl<'a> Held<'a> {
+impl<'a> HeldToken<'a> {
     /// The first claim with a token.
     #[inline]
-    pub(crate) fn in_claims(claims: &'a Claims) -> Option<Held<'a>> {
+    pub(crate) fn in_claims(claims: &'a RequestClaims) -> Option<HeldToken<'a>> {
         claims.all().find_map(|claim| {
-            Some(Held {
+            Some(HeldToken {
                 resource: Some(claim.resource),
                 token: claim.token?,
                 format: claim.format,
@@ -98,9 +98,9 @@ impl<'a> Held<'a> {
     }
 }
 
-impl Holding {
-    fn of(held: Held<'_>) -> Box<Holding> {
-        Box::new(Holding {
+impl OwnedHeldToken {
+    fn of(held: HeldToken<'_>) -> Box<OwnedHeldToken> {
+        Box::new(OwnedHeldToken {
             resource: held.resource.unwrap_or_default().to_owned(),
             token: held.token,
             format: held.format,
@@ -113,7 +113,15 @@ impl Holding {
 
     /// Whether a newer holder has come.
     pub(crate) fn is_stale(&self, keeper: &Keeper) -> bool {
-        let ask = |name| Ask::new(name, Some(self.token), Missing::Deny, self.format, None);
+        let ask = |name| {
+            FenceClaim::new(
+                name,
+                Some(self.token),
+                MissingTokenPolicy::Deny,
+                self.format,
+                None,
+            )
+        };
         self.resource()
             .is_some_and(|name| keeper.fences.has_overtaken(&ask(name)))
     }
@@ -121,29 +129,29 @@ impl Holding {
 
 impl SessionStates {
     /// Adds a new session. It is busy until it says otherwise.
-    pub(crate) fn track(&self, listener: &Listener) -> TrackedSession {
+    pub(crate) fn track(&self, listener: &ListenerConfig) -> TrackedSession {
         self.add(listener, SessionState::default())
     }
 
     /// Adds a session that counts only for its token.
-    pub(crate) fn track_holder(&self, listener: &Listener) -> TrackedSession {
+    pub(crate) fn track_holder(&self, listener: &ListenerConfig) -> TrackedSession {
         let tracked = self.track(listener);
-        tracked.set_at_rest(true);
+        tracked.set_idle(true);
         tracked
     }
 
     /// The same for requests. Each lasts from [`TrackedSession::describe_holder`] to [`TrackedSession::end_request`].
     #[cold]
-    pub(crate) fn track_requests(&self, listener: &Listener) -> TrackedSession {
+    pub(crate) fn track_requests(&self, listener: &ListenerConfig) -> TrackedSession {
         let state = SessionState {
-            is_at_rest: true.into(),
-            is_of_requests: true,
+            is_idle: true.into(),
+            tracks_requests: true,
             ..SessionState::default()
         };
         self.add(listener, state)
     }
 
-    fn add(&self, listener: &Listener, state: SessionState) -> TrackedSession {
+    fn add(&self, listener: &ListenerConfig, state: SessionState) -> TrackedSession {
         let state = Arc::new(SessionState {
             listener: Arc::clone(&listener.name),
             settle_after: listener.upstream.settle_after,
@@ -166,21 +174,21 @@ impl SessionStates {
 
 impl TrackedSession {
     /// Says who the client is. `claims` are those of the whole session, and not of one transaction.
-    pub(crate) fn describe(&self, address: IpAddr, stated: Arc<Stated>, claims: &Claims) {
-        *self.client.lock() = Some(Client {
+    pub(crate) fn describe(&self, address: IpAddr, stated: Arc<RawStatement>, claims: &RequestClaims) {
+        *self.client.lock() = Some(SessionClient {
             address,
             stated,
-            holds: Held::in_claims(claims).map(Holding::of),
+            held_token: HeldToken::in_claims(claims).map(OwnedHeldToken::of),
         });
     }
 
     /// The same for a client that may do this with each request. Usually it needs no new memory.
     #[inline]
-    pub(crate) fn describe_holder(&self, address: IpAddr, stated: &Stated, held: Held<'_>) {
+    pub(crate) fn describe_holder(&self, address: IpAddr, stated: &RawStatement, held: HeldToken<'_>) {
         self.is_between_requests.store(false, Ordering::Relaxed);
         let mut client = self.client.lock();
         if let Some(known) = client.as_mut().filter(|known| *known.stated == *stated)
-            && let Some(holding) = &mut known.holds
+            && let Some(holding) = &mut known.held_token
         {
             held.resource
                 .unwrap_or_default()
@@ -188,10 +196,10 @@ impl TrackedSession {
             (known.address, holding.token, holding.format) = (address, held.token, held.format);
             return;
         }
-        *client = Some(Client {
+        *client = Some(SessionClient {
             address,
             stated: Arc::new(stated.clone()),
-            holds: Some(Holding::of(held)),
+            held_token: Some(OwnedHeldToken::of(held)),
         });
     }
 
@@ -201,9 +209,9 @@ impl TrackedSession {
     }
 
     /// Whether this would tell nothing new.
-    pub(crate) fn has(&self, held: Held<'_>) -> bool {
+    pub(crate) fn has_token(&self, held: HeldToken<'_>) -> bool {
         let client = self.client.lock();
-        let holding = client.as_ref().and_then(|client| client.holds.as_deref());
+        let holding = client.as_ref().and_then(|client| client.held_token.as_deref());
         holding.is_some_and(|own| {
             own.token == held.token && held.resource.is_none_or(|name| name == own.resource)
         })
@@ -211,52 +219,52 @@ impl TrackedSession {
 
     /// A session is at rest if it has no open statement or transaction, or if no bytes have moved lately.
     #[inline]
-    pub(crate) fn set_at_rest(&self, is_at_rest: bool) {
-        self.is_at_rest.store(is_at_rest, Ordering::Relaxed);
-        if is_at_rest {
-            self.has_rested.store(true, Ordering::Relaxed);
+    pub(crate) fn set_idle(&self, is_idle: bool) {
+        self.is_idle.store(is_idle, Ordering::Relaxed);
+        if is_idle {
+            self.has_been_idle.store(true, Ordering::Relaxed);
         }
     }
 
     /// Whether the session has to end when it is at rest.
     #[inline]
-    pub(crate) fn must_close_at_rest(&self) -> bool {
-        self.closes_at_rest.load(Ordering::Relaxed) && !self.is_holder()
+    pub(crate) fn must_close_when_idle(&self) -> bool {
+        self.closes_when_idle.load(Ordering::Relaxed) && !self.is_holder()
     }
 }
 
 impl SessionState {
     /// From now on [`SessionState::is_busy`] is about the present transaction, or else the next one.
-    pub(crate) fn watch(&self) {
-        self.has_rested.store(false, Ordering::Relaxed);
+    pub(crate) fn watch_transaction(&self) {
+        self.has_been_idle.store(false, Ordering::Relaxed);
     }
 
     /// Lets the session end after its present or next transaction, unless it is a holder's.
-    pub(crate) fn close_at_rest(&self) {
-        self.closes_at_rest.store(true, Ordering::Relaxed);
-        self.watch();
+    pub(crate) fn close_when_idle(&self) {
+        self.closes_when_idle.store(true, Ordering::Relaxed);
+        self.watch_transaction();
     }
 
     /// Whether it is in the watched transaction.
     pub(crate) fn is_busy(&self) -> bool {
-        let flags = [&self.is_at_rest, &self.has_rested, &self.has_ended];
+        let flags = [&self.is_idle, &self.has_been_idle, &self.has_ended];
         !flags.iter().any(|flag| flag.load(Ordering::Relaxed))
     }
 
     /// Its token, while the session or request lasts.
-    pub(crate) fn holding(&self) -> Option<Holding> {
+    pub(crate) fn held_token(&self) -> Option<OwnedHeldToken> {
         if self.has_ended.load(Ordering::Relaxed) || self.is_between_requests.load(Ordering::Relaxed) {
             return None;
         }
-        self.client.lock().as_ref()?.holds.as_deref().cloned()
+        self.client.lock().as_ref()?.held_token.as_deref().cloned()
     }
 
     /// Empty unless this is the session's latest token.
     pub(crate) fn holder_keys(&self, token: Token) -> Vec<HolderKey> {
         let client = self.client.lock();
-        let Some(Client {
+        let Some(SessionClient {
             stated,
-            holds: Some(holding),
+            held_token: Some(holding),
             ..
         }) = &*client
         else {
@@ -276,8 +284,8 @@ impl SessionState {
         keys.into_iter().flatten().collect()
     }
 
-    pub(crate) fn is_of_requests(&self) -> bool {
-        self.is_of_requests
+    pub(crate) fn tracks_requests(&self) -> bool {
+        self.tracks_requests
     }
 
     pub(crate) fn is_described(&self) -> bool {
@@ -288,7 +296,7 @@ impl SessionState {
         self.client
             .lock()
             .as_ref()
-            .is_some_and(|client| client.holds.is_some())
+            .is_some_and(|client| client.held_token.is_some())
     }
 
     /// Waits for the end of the session. Only one task may wait.
@@ -301,17 +309,17 @@ impl SessionState {
         let Some(client) = &*self.client.lock() else {
             return;
         };
-        let said = client.stated.decoded();
-        let said = said.as_deref();
-        let holds = client.holds.as_deref();
+        let statement = client.stated.decoded();
+        let statement = statement.as_deref();
+        let held_token = client.held_token.as_deref();
         tracing::info!(
             listener = &*self.listener,
             client = %client.address,
-            login = said.and_then(|said| said.login.as_deref()),
-            holder = said.and_then(|said| said.holder.as_deref()),
-            resource = holds.and_then(Holding::resource),
-            token = holds.map(|holding| holding.format.show(holding.token).to_string()),
-            busy = self.is_of_requests || !self.is_at_rest.load(Ordering::Relaxed),
+            login = statement.and_then(|statement| statement.login.as_deref()),
+            holder = statement.and_then(|statement| statement.holder.as_deref()),
+            resource = held_token.and_then(OwnedHeldToken::resource),
+            token = held_token.map(|holding| holding.format.show(holding.token).to_string()),
+            busy = self.tracks_requests || !self.is_idle.load(Ordering::Relaxed),
             "{message}"
         );
     }

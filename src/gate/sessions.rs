@@ -15,11 +15,11 @@ use std::task::{Context, Poll, Waker};
 use parking_lot::Mutex;
 
 use crate::base::per_thread::PerThread;
-use crate::decide::rules::Allow;
+use crate::decide::rules::ClientAllowlist;
 
 /// The open sessions of a gate whose settings have the type `S`.
 pub(crate) struct OpenSessions<S> {
-    list: Mutex<List<S>>,
+    list: Mutex<SessionList<S>>,
     writes: PerThread<AtomicUsize>,
     has_changes: AtomicBool,
     /// The present rules are stricter than this gate's, whether its sessions follow them or not.
@@ -27,11 +27,11 @@ pub(crate) struct OpenSessions<S> {
 }
 
 /// Something in the present configuration that could stop a write which this gate lets through.
-pub(super) enum Change<S> {
+pub(super) enum StricterSetting<S> {
     /// The settings with stricter rules.
     Rules(Arc<S>),
     /// The hosts that may connect.
-    Hosts(Allow),
+    Hosts(ClientAllowlist),
     /// Something that no session can follow, such as the rules of another protocol.
     Other,
 }
@@ -43,21 +43,21 @@ pub(crate) struct OpenWrite<'a>(&'a AtomicUsize);
 pub(crate) struct OpenSession<S> {
     all: Arc<OpenSessions<S>>,
     number: u64,
-    signal: Arc<Signal>,
+    flags: Arc<SessionFlags>,
 }
 
 /// Whether a session may go on after this change.
-type Obeys<S> = Box<dyn Fn(&Change<S>) -> bool + Send>;
+type ObeysCheck<S> = Box<dyn Fn(&StricterSetting<S>) -> bool + Send>;
 
-struct List<S> {
-    open: HashMap<u64, (Arc<Signal>, Obeys<S>)>,
+struct SessionList<S> {
+    open: HashMap<u64, (Arc<SessionFlags>, ObeysCheck<S>)>,
     next: u64,
     /// They stay here for sessions that open after the reload: a client may have connected just before it.
-    changes: Vec<Change<S>>,
+    changes: Vec<StricterSetting<S>>,
 }
 
 #[derive(Default)]
-struct Signal {
+struct SessionFlags {
     is_outdated: AtomicBool,
     is_watched: AtomicBool,
     is_loose: AtomicBool,
@@ -80,19 +80,19 @@ impl<S> OpenSessions<S> {
         ip: IpAddr,
         obeys: impl Fn(&S) -> bool + Send + 'static,
     ) -> OpenSession<S> {
-        let signal = Arc::<Signal>::default();
-        let obeys: Obeys<S> = Box::new(move |change| change.spares(ip, &obeys));
+        let flags = Arc::<SessionFlags>::default();
+        let obeys: ObeysCheck<S> = Box::new(move |change| change.allows_session(ip, &obeys));
         let mut list = self.list.lock();
         if !list.changes.iter().all(&obeys) {
-            signal.raise();
+            flags.mark_outdated();
         }
         let number = list.next;
         list.next += 1;
-        list.open.insert(number, (Arc::clone(&signal), obeys));
+        list.open.insert(number, (Arc::clone(&flags), obeys));
         OpenSession {
             all: Arc::clone(self),
             number,
-            signal,
+            flags,
         }
     }
 
@@ -113,7 +113,7 @@ impl<S> OpenSessions<S> {
                 .lock()
                 .changes
                 .iter()
-                .all(|change| change.spares(ip, |_| false))
+                .all(|change| change.allows_session(ip, |_| false))
     }
 
     /// Whether the present rules are stricter than this gate's.
@@ -123,8 +123,8 @@ impl<S> OpenSessions<S> {
 
     /// Whether a write may be under way that the present rules would put under other fences.
     pub(super) fn has_overruled_work(&self) -> bool {
-        let works = |(signal, _): &(Arc<Signal>, Obeys<S>)| {
-            signal.is_outdated.load(Ordering::Relaxed) || !signal.is_current.load(Ordering::Acquire)
+        let works = |(flags, _): &(Arc<SessionFlags>, ObeysCheck<S>)| {
+            flags.is_outdated.load(Ordering::Relaxed) || !flags.is_current.load(Ordering::Acquire)
         };
         self.is_overruled.load(Ordering::Relaxed)
             && (self.writes.iter().any(|count| count.load(Ordering::Acquire) > 0)
@@ -132,19 +132,22 @@ impl<S> OpenSessions<S> {
     }
 
     /// How many loose sessions could write past the present rules.
-    pub(super) fn loose(&self) -> usize {
+    pub(super) fn loose_count(&self) -> usize {
         if !self.is_overruled.load(Ordering::Relaxed) {
             return 0;
         }
         let list = self.list.lock();
-        let is_loose = |(signal, _): &&(Arc<Signal>, Obeys<S>)| signal.is_loose.load(Ordering::Relaxed);
+        let is_loose =
+            |(flags, _): &&(Arc<SessionFlags>, ObeysCheck<S>)| flags.is_loose.load(Ordering::Relaxed);
         list.open.values().filter(is_loose).count()
     }
 
     /// Tells the sessions to end that could write past these changes, unless they `follow` the reload. Returns their
     /// number.
-    pub(super) fn end_outdated(&self, changes: Vec<Change<S>>, follow: bool) -> usize {
-        let is_overruled = changes.iter().any(|change| !matches!(change, Change::Hosts(_)));
+    pub(super) fn end_outdated(&self, changes: Vec<StricterSetting<S>>, follow: bool) -> usize {
+        let is_overruled = changes
+            .iter()
+            .any(|change| !matches!(change, StricterSetting::Hosts(_)));
         self.is_overruled.store(is_overruled, Ordering::Relaxed);
         let changes = if follow { Vec::new() } else { changes };
         let mut list = self.list.lock();
@@ -154,7 +157,9 @@ impl<S> OpenSessions<S> {
             .open
             .values()
             .filter(|(_, obeys)| !list.changes.iter().all(obeys));
-        outdated.map(|(signal, _)| usize::from(signal.raise())).sum()
+        outdated
+            .map(|(flags, _)| usize::from(flags.mark_outdated()))
+            .sum()
     }
 }
 
@@ -162,35 +167,35 @@ impl<S> OpenSession<S> {
     /// Whether the session has to end.
     #[inline]
     pub(crate) fn is_outdated(&self) -> bool {
-        self.signal.is_outdated.load(Ordering::Relaxed)
+        self.flags.is_outdated.load(Ordering::Relaxed)
     }
 
     /// Whether the store works for the session on something that no fence binds.
     pub(crate) fn is_loose(&self) -> bool {
-        self.signal.is_loose.load(Ordering::Relaxed)
+        self.flags.is_loose.load(Ordering::Relaxed)
     }
 
     #[inline]
     pub(crate) fn set_loose(&self, is_loose: bool) {
-        self.signal.is_loose.store(is_loose, Ordering::Relaxed);
+        self.flags.is_loose.store(is_loose, Ordering::Relaxed);
     }
 
     /// Says that the session has no write under other fences than those of the latest rules, unless it is outdated.
     #[inline]
     pub(crate) fn set_current(&self, is_current: bool) {
-        self.signal.is_current.store(is_current, Ordering::Release);
+        self.flags.is_current.store(is_current, Ordering::Release);
     }
 
     pub(crate) fn is_current(&self) -> bool {
-        self.signal.is_current.load(Ordering::Relaxed)
+        self.flags.is_current.load(Ordering::Relaxed)
     }
 
     /// Ready when the session has to end. Only the session's own task may poll this.
     #[inline]
     pub(crate) fn poll_outdated(&self, cx: &mut Context<'_>) -> Poll<()> {
-        if !self.signal.is_watched.load(Ordering::Relaxed) {
-            self.signal.is_watched.store(true, Ordering::Relaxed);
-            *self.signal.task.lock() = Some(cx.waker().clone());
+        if !self.flags.is_watched.load(Ordering::Relaxed) {
+            self.flags.is_watched.store(true, Ordering::Relaxed);
+            *self.flags.task.lock() = Some(cx.waker().clone());
         }
         if self.is_outdated() {
             Poll::Ready(())
@@ -200,23 +205,23 @@ impl<S> OpenSession<S> {
     }
 }
 
-impl Signal {
+impl SessionFlags {
     /// False if the session was told before.
-    fn raise(&self) -> bool {
-        let was_told = self.is_outdated.swap(true, Ordering::Relaxed);
+    fn mark_outdated(&self) -> bool {
+        let was_outdated = self.is_outdated.swap(true, Ordering::Relaxed);
         if let Some(task) = self.task.lock().take() {
             task.wake();
         }
-        !was_told
+        !was_outdated
     }
 }
 
-impl<S> Change<S> {
-    fn spares(&self, ip: IpAddr, obeys: impl Fn(&S) -> bool) -> bool {
+impl<S> StricterSetting<S> {
+    fn allows_session(&self, ip: IpAddr, obeys: impl Fn(&S) -> bool) -> bool {
         match self {
-            Change::Rules(settings) => obeys(settings),
-            Change::Hosts(hosts) => hosts.fits_address(ip),
-            Change::Other => false,
+            StricterSetting::Rules(settings) => obeys(settings),
+            StricterSetting::Hosts(hosts) => hosts.fits_address(ip),
+            StricterSetting::Other => false,
         }
     }
 }
@@ -236,7 +241,7 @@ impl<S> Drop for OpenSession<S> {
 
 impl<S> Default for OpenSessions<S> {
     fn default() -> Self {
-        let list = List {
+        let list = SessionList {
             open: HashMap::new(),
             next: 0,
             changes: Vec::new(),

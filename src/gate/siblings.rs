@@ -7,21 +7,21 @@ use parking_lot::Mutex;
 
 /// All gates of the process. A reload replaces them, also for connections that stay under an earlier gate.
 #[derive(Debug, Default)]
-pub struct Siblings(Mutex<Latest>);
+pub struct SiblingGates(Mutex<LatestGates>);
 
 #[derive(Debug, Default)]
-struct Latest {
+struct LatestGates {
     /// They are weak because each gate refers to its siblings.
     gates: Vec<Weak<dyn Any + Send + Sync>>,
     /// What protocols have made of the gates.
-    made: Vec<Arc<dyn Any + Send + Sync>>,
+    derived: Vec<Arc<dyn Any + Send + Sync>>,
 }
 
-impl Siblings {
+impl SiblingGates {
     pub(crate) fn replace(&self, gates: impl Iterator<Item = Arc<dyn Any + Send + Sync>>) {
-        *self.0.lock() = Latest {
+        *self.0.lock() = LatestGates {
             gates: gates.map(|gate| Arc::downgrade(&gate)).collect(),
-            made: Vec::new(),
+            derived: Vec::new(),
         };
     }
 
@@ -31,19 +31,19 @@ impl Siblings {
         make: impl FnOnce(Vec<Arc<G>>) -> T,
     ) -> Arc<T> {
         let mut latest = self.0.lock();
-        if let Some(made) = latest
-            .made
+        if let Some(derived) = latest
+            .derived
             .iter()
-            .find_map(|made| Arc::clone(made).downcast().ok())
+            .find_map(|derived| Arc::clone(derived).downcast().ok())
         {
-            return made;
+            return derived;
         }
         let gates = latest
             .gates
             .iter()
             .filter_map(|gate| gate.upgrade()?.downcast().ok());
-        let made = Arc::new(make(gates.collect()));
-        latest.made.push(Arc::clone(&made) as _);
-        made
+        let derived = Arc::new(make(gates.collect()));
+        latest.derived.push(Arc::clone(&derived) as _);
+        derived
     }
 }

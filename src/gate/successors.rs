@@ -5,46 +5,46 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::sessions::Change;
+use super::sessions::StricterSetting;
 use super::{Gate, Protocol};
-use crate::config::{Listener, SessionKeys};
-use crate::decide::rules::Rules;
+use crate::config::{ListenerConfig, ReloadKeys};
+use crate::decide::rules::RuleList;
 
 /// A later listener that may guard, or has guarded, the data of an earlier one.
 #[derive(Debug)]
-pub(super) struct Successor<S> {
-    listener: Arc<Listener>,
+pub(super) struct SuccessorSettings<S> {
+    listener: Arc<ListenerConfig>,
     settings: Arc<S>,
 }
 
 impl<P: Protocol> Gate<P> {
     /// Whether a client that has connected to `earlier` would get in here in the same way.
-    pub(crate) fn takes_client_of(&self, earlier: &Gate<P>, ip: IpAddr) -> bool {
-        self.takes_host(ip) && self.accepts_like(earlier)
+    pub(crate) fn accepts_client_of(&self, earlier: &Gate<P>, ip: IpAddr) -> bool {
+        self.allows_host(ip) && self.accepts_like(earlier)
     }
 
     /// The same for a client that keeps its connection to the store.
-    pub(crate) fn takes_session_of(&self, earlier: &Gate<P>, ip: IpAddr) -> bool {
-        self.takes_host(ip) && self.connects_like(earlier)
+    pub(crate) fn accepts_session_of(&self, earlier: &Gate<P>, ip: IpAddr) -> bool {
+        self.allows_host(ip) && self.connects_like(earlier)
     }
 
     /// What the sessions of `earlier` must not write past. Those that `follow` the reload compare the keys themselves.
-    pub(super) fn changes_from(&self, earlier: &Gate<P>, follow: bool) -> Vec<Change<P::Settings>> {
+    pub(super) fn changes_from(&self, earlier: &Gate<P>, follow: bool) -> Vec<StricterSetting<P::Settings>> {
         let mut changes = Vec::new();
         let is_stricter = P::rules(&self.settings).is_stricter_than(P::rules(&earlier.settings));
         if is_stricter || !follow && !self.reads_like(earlier) {
-            changes.push(Change::Rules(Arc::clone(&self.settings)));
+            changes.push(StricterSetting::Rules(Arc::clone(&self.settings)));
         }
         if !follow {
-            changes.extend((!self.serves_like(earlier)).then_some(Change::Other));
-            changes.extend(self.listener.access.hosts.clone().map(Change::Hosts));
+            changes.extend((!self.serves_like(earlier)).then_some(StricterSetting::Other));
+            changes.extend(self.listener.access.hosts.clone().map(StricterSetting::Hosts));
         }
         changes
     }
 
     /// Whether this client may go on under `earlier` for a while, unless the rules are stricter.
     pub(crate) fn has_settings_of(&self, earlier: &Gate<P>, ip: IpAddr) -> bool {
-        self.takes_host(ip) && self.serves_like(earlier) && self.reads_like(earlier)
+        self.allows_host(ip) && self.serves_like(earlier) && self.reads_like(earlier)
     }
 
     /// Whether a session that stays under `earlier` misses no setting of this gate, apart from the rules.
@@ -67,16 +67,16 @@ impl<P: Protocol> Gate<P> {
         !lacks_tls && self.keys().of_connection == earlier.keys().of_connection
     }
 
-    fn keys(&self) -> &SessionKeys {
-        self.listener.session_keys.get_or_init(SessionKeys::default)
+    fn keys(&self) -> &ReloadKeys {
+        self.listener.reload_keys.get_or_init(ReloadKeys::default)
     }
 
     /// A write may have begun under any of the successors, so each stays, unless an earlier one settles in the same way.
     pub(super) fn add_successor(&self, later: &Gate<P>) {
         let known = self.successors.load();
-        let mut keys = known.iter().filter_map(|known| known.listener.session_keys.get());
+        let mut keys = known.iter().filter_map(|known| known.listener.reload_keys.get());
         if keys.all(|keys| keys.of_settling != later.keys().of_settling) {
-            let new = Arc::new(Successor {
+            let new = Arc::new(SuccessorSettings {
                 listener: Arc::clone(&later.listener),
                 settings: Arc::clone(&later.settings),
             });
@@ -92,8 +92,13 @@ impl<P: Protocol> Gate<P> {
     }
 
     /// Whether this is true of the gate's own settings, and of those that a reload has brought since. It may read
-    /// only [`SessionKeys::of_settling`].
-    pub(crate) fn is_still(&self, is: impl Fn(&P::Settings) -> bool) -> bool {
-        is(&self.settings) && self.successors.load().iter().all(|next| is(&next.settings))
+    /// only [`ReloadKeys::of_settling`].
+    pub(crate) fn holds_across_reloads(&self, predicate: impl Fn(&P::Settings) -> bool) -> bool {
+        predicate(&self.settings)
+            && self
+                .successors
+                .load()
+                .iter()
+                .all(|next| predicate(&next.settings))
     }
 }

@@ -4,20 +4,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{Gate, Protocol};
-use crate::config::Listener;
-use crate::decide::rules::{Mode, Rules};
-use crate::observe::Decision;
-use crate::observe::events::Refusal;
-use crate::observe::recent::traffic::{ListenerTraffic, Shaped, Subject, Traffic};
+use crate::config::ListenerConfig;
+use crate::decide::rules::{RuleList, RuleMode};
+use crate::observe::RequestDecision;
+use crate::observe::events::RefusalDetails;
+use crate::observe::recent::traffic::{ListenerTraffic, RequestSubject, ShapedText, TrafficRecorder};
 
 /// The record for a new gate. That of the gate which it replaces goes on, unless a reload has changed the listener or the
 /// locks: then its counts would not say what enforcing does now.
 pub(super) fn record_for<P: Protocol>(
-    listener: &Listener,
+    listener: &ListenerConfig,
     rules: &P::Rules,
     replaced: Option<&Gate<P>>,
-) -> Arc<Traffic> {
-    let digest = |listener: &Listener| listener.session_keys.get().map(|keys| keys.digest);
+) -> Arc<TrafficRecorder> {
+    let digest = |listener: &ListenerConfig| listener.reload_keys.get().map(|keys| keys.digest);
     let unchanged = replaced.filter(|old| {
         digest(listener).is_some_and(|new| Some(new) == digest(&old.listener))
             && rules.former().guards == P::rules(&old.settings).former().guards
@@ -25,32 +25,32 @@ pub(super) fn record_for<P: Protocol>(
     if let Some(old) = unchanged {
         return Arc::clone(&old.traffic);
     }
-    replaced.inspect(|old| old.note_start_of_report());
+    replaced.inspect(|old| old.record_start_of_report());
     let names = rules.terms().map(|rule| Arc::clone(&rule.name));
-    Arc::new(Traffic::new(listener.mode(), names.collect()))
+    Arc::new(TrafficRecorder::new(listener.mode(), names.collect()))
 }
 
 impl<P: Protocol> Gate<P> {
     /// Counts a refusal of the rule with this index. A failure of the store is no refusal.
     pub(crate) fn count_kind_of_refusal(
         &self,
-        subject: Subject<Shaped<'_>>,
+        subject: RequestSubject<ShapedText<'_>>,
         rule: Option<usize>,
         write: bool,
-        refusal: &Refusal<'_>,
+        refusal: &RefusalDetails<'_>,
     ) {
-        if Decision::of(refusal.reason).is_some() {
+        if RequestDecision::of(refusal.reason).is_some() {
             self.traffic.count_refusal(subject, rule, write, refusal);
         }
     }
 
     pub(super) fn begin_new_report(&self) {
         self.traffic.reset();
-        self.note_start_of_report();
+        self.record_start_of_report();
     }
 
     /// A report misses the open sessions, if the rules see a session only when it begins.
-    fn note_start_of_report(&self) {
+    fn record_start_of_report(&self) {
         if P::JUDGES_SESSIONS_ONCE {
             for session in self.phase.sessions.open() {
                 session.predates_report.store(true, Ordering::Relaxed);
@@ -61,7 +61,9 @@ impl<P: Protocol> Gate<P> {
     pub(super) fn traffic_report(&self) -> ListenerTraffic {
         let listener = &self.listener;
         let modes = P::rules(&self.settings).terms().map(|rule| rule.mode);
-        let observes = modes.chain([listener.mode()]).any(|mode| mode == Mode::Observe);
+        let observes = modes
+            .chain([listener.mode()])
+            .any(|mode| mode == RuleMode::Observe);
         let mut report = ListenerTraffic::new(
             &listener.name,
             listener.protocol,

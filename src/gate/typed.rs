@@ -1,4 +1,4 @@
-//! Implements the traits of `any.rs` for the settings and the gates of each [`Protocol`].
+//! Implements the traits of `erased.rs` for the settings and the gates of each [`Protocol`].
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -12,23 +12,27 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
-use super::any::{AnyGate, Part, Proving, ReadSettings, Settings};
-use super::recheck::Recheck;
-use super::sessions::Change;
-use super::{Asked, CurrentGate, Gate, GateContext, GateOnCore, PROOF_MAX, Protocol, Siblings, entry};
-use crate::base::Idle;
-use crate::config::{self, Listener};
-use crate::decide::proof::Case;
-use crate::decide::rules::{Former, Mode, Rename, Renaming, RuleTerms, Rules, take_over_all};
-use crate::gate::upstream::{Amiss, Finding, OwnLogin};
-use crate::net::Watched;
+use super::erased::{AnyGate, AnySettings, CoreListener, ProofFuture, SettingsParser};
+use super::recheck::RecheckTask;
+use super::sessions::StricterSetting;
+use super::{
+    CurrentGate, ExplainQuery, Gate, GateContext, GateOnCore, PROOF_MAX, Protocol, SiblingGates, entry,
+};
+use crate::base::IdleFlag;
+use crate::config::{self, ListenerConfig};
+use crate::decide::proof::OrphanedSession;
+use crate::decide::rules::{
+    FenceRename, FormerRules, RenameEffect, RuleList, RuleMode, RuleTerms, take_over_all,
+};
+use crate::gate::upstream::{OwnLoginStatus, UpstreamProbeError, UpstreamStatus};
+use crate::net::WatchedFiles;
 use crate::observe::recent::traffic::ListenerTraffic;
-use crate::observe::{Decisions, UpstreamLevels};
+use crate::observe::{DecisionCounters, UpstreamLevels};
 
-impl<P: Protocol> Settings for TypedSettings<P> {
+impl<P: Protocol> AnySettings for TypedSettings<P> {
     fn gate(
         &self,
-        listener: &Arc<Listener>,
+        listener: &Arc<ListenerConfig>,
         context: &GateContext,
         before: Option<&dyn AnyGate>,
     ) -> Arc<dyn AnyGate> {
@@ -37,11 +41,14 @@ impl<P: Protocol> Settings for TypedSettings<P> {
 
     fn merged_gate(
         &self,
-        listener: &Arc<Listener>,
+        listener: &Arc<ListenerConfig>,
         context: &GateContext,
         before: &[&dyn AnyGate],
     ) -> Arc<dyn AnyGate> {
-        let before: Vec<&Gate<P>> = before.iter().filter_map(|before| typed(*before)).collect();
+        let before: Vec<&Gate<P>> = before
+            .iter()
+            .filter_map(|before| downcast_gate(*before))
+            .collect();
         Arc::new(Gate::new(
             Arc::clone(listener),
             Arc::clone(&self.0),
@@ -50,28 +57,33 @@ impl<P: Protocol> Settings for TypedSettings<P> {
         ))
     }
 
-    fn explain(&self, listener: &Listener, asked: &Asked) -> Result<String, String> {
-        P::explain(listener, &self.0, asked)
+    fn explain(&self, listener: &ListenerConfig, query: &ExplainQuery) -> Result<String, String> {
+        P::explain(listener, &self.0, query)
     }
 
-    fn explain_with_body(&self, listener: &Listener, asked: &Asked, body: &[u8]) -> Result<String, String> {
-        P::explain_with_body(listener, &self.0, asked, body)
+    fn explain_with_body(
+        &self,
+        listener: &ListenerConfig,
+        query: &ExplainQuery,
+        body: &[u8],
+    ) -> Result<String, String> {
+        P::explain_with_body(listener, &self.0, query, body)
     }
 
     fn lock_of(&self, resource: &str) -> Option<String> {
         P::rules(&self.0).former().guards.name_of(resource)
     }
 
-    fn renames(&self, before: &dyn Settings) -> bool {
-        self.renaming(before) == Some(Renaming::Renamed)
+    fn renames(&self, before: &dyn AnySettings) -> bool {
+        self.renaming(before) == Some(RenameEffect::Renamed)
     }
 
-    fn renaming(&self, before: &dyn Settings) -> Option<Renaming> {
+    fn renaming(&self, before: &dyn AnySettings) -> Option<RenameEffect> {
         let before = before.as_any().downcast_ref::<P::Settings>()?;
-        Some(Former::renaming(&**P::rules(&self.0), P::rules(before)))
+        Some(FormerRules::renaming(&**P::rules(&self.0), P::rules(before)))
     }
 
-    fn renamed_fences(&self, before: Option<&dyn Settings>) -> Vec<Rename> {
+    fn renamed_fences(&self, before: Option<&dyn AnySettings>) -> Vec<FenceRename> {
         let rules = P::rules(&self.0);
         let earlier: Vec<_> = match before {
             Some(before) => before.as_any().downcast_ref().map(P::rules).into_iter().collect(),
@@ -83,7 +95,7 @@ impl<P: Protocol> Settings for TypedSettings<P> {
             .collect()
     }
 
-    fn inherit(&self, before: &[&dyn Settings]) {
+    fn inherit(&self, before: &[&dyn AnySettings]) {
         let before = before.iter().filter_map(|one| one.as_any().downcast_ref());
         take_over_all(&**P::rules(&self.0), before.map(P::rules));
     }
@@ -99,9 +111,9 @@ impl<P: Protocol> Settings for TypedSettings<P> {
         *P::rules(&self.0).former().spellings.write() = by_resource;
     }
 
-    fn recall(&self, earlier: &dyn Settings) {
+    fn recall(&self, earlier: &dyn AnySettings) {
         if let Some(earlier) = earlier.as_any().downcast_ref() {
-            Former::recall(&**P::rules(&self.0), P::rules(earlier));
+            FormerRules::remember(&**P::rules(&self.0), P::rules(earlier));
         }
     }
 
@@ -113,19 +125,19 @@ impl<P: Protocol> Settings for TypedSettings<P> {
         Some(P::rules(&self.0).former().s3.as_ref()?.names())
     }
 
-    fn reader(&self) -> ReadSettings {
+    fn reader(&self) -> SettingsParser {
         |text| {
             let (mut config, _warnings) = config::parse("", text, &|_| None, &[&entry::<P>()]).ok()?;
             Some(config.listeners.pop()?.settings)
         }
     }
 
-    fn is_stricter_than(&self, before: &dyn Settings) -> bool {
+    fn is_stricter_than(&self, before: &dyn AnySettings) -> bool {
         let before = before.as_any().downcast_ref::<P::Settings>();
         before.is_none_or(|before| P::rules(&self.0).is_stricter_than(P::rules(before)))
     }
 
-    fn credentials(&self) -> Option<Arc<dyn Watched>> {
+    fn credentials(&self) -> Option<Arc<dyn WatchedFiles>> {
         P::credentials(&self.0)
     }
 
@@ -147,48 +159,48 @@ impl<P: Protocol> Settings for TypedSettings<P> {
 pub(super) struct TypedSettings<P: Protocol>(pub(super) Arc<P::Settings>);
 
 impl<P: Protocol> AnyGate for Gate<P> {
-    fn part(self: Arc<Self>) -> Box<dyn Part> {
-        Box::new(CorePart {
+    fn part(self: Arc<Self>) -> Box<dyn CoreListener> {
+        Box::new(TypedCoreListener {
             current_gate: CurrentGate::new(self),
             replaced: Mutex::default(),
-            recheck: Recheck::default(),
+            recheck: RecheckTask::default(),
         })
     }
 
-    fn rule_counters(&self) -> Vec<(Option<&RuleTerms>, &Decisions)> {
+    fn rule_counters(&self) -> Vec<(Option<&RuleTerms>, &DecisionCounters)> {
         let rules = P::rules(&self.settings).terms().map(Some);
         rules.chain([None]).zip(&self.decisions).collect()
     }
 
-    fn explain(&self, asked: &Asked) -> Result<String, String> {
-        P::explain(&self.listener, &self.settings, asked)
+    fn explain(&self, query: &ExplainQuery) -> Result<String, String> {
+        P::explain(&self.listener, &self.settings, query)
     }
 
-    fn explain_with_body(&self, asked: &Asked, body: &[u8]) -> Result<String, String> {
-        P::explain_with_body(&self.listener, &self.settings, asked, body)
+    fn explain_with_body(&self, query: &ExplainQuery, body: &[u8]) -> Result<String, String> {
+        P::explain_with_body(&self.listener, &self.settings, query, body)
     }
 
     fn keeps_old_names(&self) -> bool {
         !P::rules(&self.settings).former().is_empty()
     }
 
-    fn probe(self: Arc<Self>) -> Pin<Box<dyn Future<Output = Result<(), Amiss>> + Send>> {
+    fn probe(self: Arc<Self>) -> Pin<Box<dyn Future<Output = Result<(), UpstreamProbeError>> + Send>> {
         Box::pin(async move { P::probe(&self).await })
     }
 
-    fn try_login(&self) -> Pin<Box<dyn Future<Output = OwnLogin> + Send + '_>> {
+    fn try_login(&self) -> Pin<Box<dyn Future<Output = OwnLoginStatus> + Send + '_>> {
         Box::pin(async {
             let trying = tokio::time::timeout(PROOF_MAX, P::try_login(self));
-            let found = trying.await.unwrap_or(OwnLogin::Unknown);
-            if let Some(following) = &self.following {
-                following.note_login(&found);
+            let found = trying.await.unwrap_or(OwnLoginStatus::Unknown);
+            if let Some(tracker) = &self.primary_tracker {
+                tracker.record_login(&found);
             }
             found
         })
     }
 
-    fn finding(&self) -> Option<Finding> {
-        self.following.as_ref()?.finding()
+    fn finding(&self) -> Option<UpstreamStatus> {
+        self.primary_tracker.as_ref()?.status()
     }
 
     fn upstream_levels(&self) -> Option<UpstreamLevels> {
@@ -204,29 +216,29 @@ impl<P: Protocol> AnyGate for Gate<P> {
     }
 
     fn forget_primary(&self) -> Option<Result<(), String>> {
-        let outcome = self.following.as_ref()?.overrule()?;
+        let outcome = self.primary_tracker.as_ref()?.forget_primaries()?;
         Some(outcome.map_err(|error| error.to_string()))
     }
 
-    fn prove<'a>(&'a self, cases: &'a [Arc<Case>]) -> Proving<'a> {
-        Box::pin(P::prove(self, cases))
+    fn prove<'a>(&'a self, orphans: &'a [Arc<OrphanedSession>]) -> ProofFuture<'a> {
+        Box::pin(P::prove(self, orphans))
     }
 
     fn end_outdated_sessions(&self, latest: Option<&dyn AnyGate>, others: &[&dyn AnyGate]) -> usize {
         let follows = latest
-            .and_then(typed)
+            .and_then(downcast_gate)
             .is_some_and(|latest| P::follows(self, latest));
         let mut changes = Vec::new();
         for other in others {
-            if let Some(other) = typed::<P>(*other) {
+            if let Some(other) = downcast_gate::<P>(*other) {
                 changes.extend(other.changes_from(self, follows));
                 self.add_successor(other);
             } else {
                 let mut rules = other.rule_counters().into_iter().filter_map(|(rule, _)| rule);
                 changes.extend(
                     rules
-                        .any(|rule| rule.mode == Mode::Enforce)
-                        .then_some(Change::Other),
+                        .any(|rule| rule.mode == RuleMode::Enforce)
+                        .then_some(StricterSetting::Other),
                 );
             }
         }
@@ -234,9 +246,9 @@ impl<P: Protocol> AnyGate for Gate<P> {
     }
 
     fn end_stranded_sessions(&self, latest: &dyn AnyGate) -> usize {
-        match typed(latest).is_some_and(|latest| P::follows(self, latest)) {
+        match downcast_gate(latest).is_some_and(|latest| P::follows(self, latest)) {
             true => 0,
-            false => self.sessions.end_outdated(vec![Change::Other], false),
+            false => self.sessions.end_outdated(vec![StricterSetting::Other], false),
         }
     }
 
@@ -245,37 +257,37 @@ impl<P: Protocol> AnyGate for Gate<P> {
     }
 
     fn prepare_for_sessions_of(&self, earlier: &dyn AnyGate) {
-        if let Some(earlier) = typed::<P>(earlier) {
+        if let Some(earlier) = downcast_gate::<P>(earlier) {
             P::rules(&self.settings).is_stricter_than(P::rules(&earlier.settings));
         }
     }
 
-    fn join(&self, siblings: &Arc<Siblings>) {
+    fn join(&self, siblings: &Arc<SiblingGates>) {
         self.siblings.get_or_init(|| Arc::clone(siblings));
     }
 
     fn loose_sessions(&self) -> usize {
-        self.sessions.loose()
+        self.sessions.loose_count()
     }
 }
 
 /// The gate with its own type, if it speaks `P`.
-fn typed<P: Protocol>(gate: &dyn AnyGate) -> Option<&Gate<P>> {
+fn downcast_gate<P: Protocol>(gate: &dyn AnyGate) -> Option<&Gate<P>> {
     (gate as &dyn Any).downcast_ref()
 }
 
 /// One core's part of a listener, and the earlier gates that are still in use.
 #[derive(Debug)]
-struct CorePart<P: Protocol> {
+struct TypedCoreListener<P: Protocol> {
     current_gate: CurrentGate<P>,
     /// Requests that began under an earlier gate give their connections back to it.
     replaced: Mutex<Vec<Weak<GateOnCore<P>>>>,
-    recheck: Recheck,
+    recheck: RecheckTask,
 }
 
-impl<P: Protocol> CorePart<P> {
+impl<P: Protocol> TypedCoreListener<P> {
     /// Does this for the core's part of the current gate, and of the earlier ones that are still in use.
-    fn each(&self, act: fn(&P::Core)) {
+    fn for_each_core_state(&self, act: fn(&P::Core)) {
         act(&self.current_gate.get().core);
         self.replaced.lock().retain(|earlier| {
             let earlier = earlier.upgrade();
@@ -285,15 +297,15 @@ impl<P: Protocol> CorePart<P> {
     }
 }
 
-impl<P: Protocol> Part for CorePart<P> {
+impl<P: Protocol> CoreListener for TypedCoreListener<P> {
     fn serve(
         &self,
         socket: TcpStream,
         peer: SocketAddr,
-        idle: Arc<Idle>,
+        idle: Arc<IdleFlag>,
     ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let gate = &self.current_gate.get().gate;
-        if !gate.takes_host(peer.ip()) {
+        if !gate.allows_host(peer.ip()) {
             return gate.refuse_host(socket, peer.ip().to_canonical());
         }
         Box::pin(P::serve(self.current_gate.clone(), socket, peer, idle))
@@ -311,15 +323,15 @@ impl<P: Protocol> Part for CorePart<P> {
     }
 
     fn sweep(&self) {
-        self.each(P::sweep);
+        self.for_each_core_state(P::sweep);
         self.recheck.start_if_due(&self.current_gate.get().gate);
     }
 
     fn reset(&self) {
-        self.each(P::reset);
+        self.for_each_core_state(P::reset);
     }
 
     fn end(&self) {
-        self.each(P::end);
+        self.for_each_core_state(P::end);
     }
 }

@@ -1,10 +1,10 @@
 //! What can be wrong with `--header`, `--via`, `--claim` and `--may-skip`.
 
-use super::Stop;
+use super::HoldError;
 use crate::endpoint::UrlError;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ArgumentError {
+pub(super) enum HoldArgumentError {
     #[error("--header {0:?} is not the name of a header field")]
     HeaderIsNoName(String),
     #[error("--header {0} has another meaning in HTTP")]
@@ -36,7 +36,7 @@ pub(super) enum ArgumentError {
     ClaimWithoutResource,
     /// The text is not shown: it may be a URL.
     #[error("--may-skip names none of the job's stores; give {}", skippable(.0))]
-    SkipsUnknownWay(Vec<String>),
+    SkipsUnknownRoute(Vec<String>),
 }
 
 fn skippable(variables: &[String]) -> String {
@@ -46,8 +46,8 @@ fn skippable(variables: &[String]) -> String {
     }
 }
 
-impl From<ArgumentError> for Stop {
-    fn from(error: ArgumentError) -> Stop {
-        Stop::failed(error.to_string())
+impl From<HoldArgumentError> for HoldError {
+    fn from(error: HoldArgumentError) -> HoldError {
+        HoldError::failed(error.to_string())
     }
 }

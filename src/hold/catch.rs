@@ -1,15 +1,15 @@
 //! `hold --catch`: leads the job's connections for certain addresses to local ports, so that the job keeps its own
 //! addresses. It guards against mistakes, and not against a job that wants to get past it.
 //!
-//! A seccomp filter (`filter.rs`) stops each `connect` of the job, and the kernel reports it (`calls.rs`). A thread
+//! A seccomp filter (`filter.rs`) stops each `connect` of the job, and the kernel reports it (`notifications.rs`). A thread
 //! (`supervisor.rs`) looks the address up (`table.rs`). If it is caught, the thread connects the job's own socket
 //! (`sockets.rs`) to a local port. All other calls go on unchanged, unless `--direct` refuses them (`direct.rs`).
 //! A job that asks such a socket for its peer gets the caught address (`peer_name.rs`).
 
-mod calls;
 mod direct;
 mod error;
 mod filter;
+mod notifications;
 mod old_addresses;
 mod peer_name;
 mod servers;
@@ -25,48 +25,48 @@ use std::thread;
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-use self::calls::Calls;
-pub(super) use self::direct::Direct;
+pub(super) use self::direct::DirectAddresses;
 use self::error::CatchError;
-use self::filter::Reports;
-use self::old_addresses::OldAddresses;
-use self::sockets::Sockets;
-use self::supervisor::{Findings, Supervisor};
-use self::table::Table;
+use self::filter::InterceptedCalls;
+use self::notifications::SeccompListener;
+use self::old_addresses::OldAddressChecker;
+use self::sockets::JobSockets;
+use self::supervisor::{CatchFindings, SeccompSupervisor};
+use self::table::CatchTable;
 use super::system_calls::is_fatal;
 use super::via::CaughtPorts;
-use crate::base::addresses::Addresses;
-use crate::endpoint::{Endpoint, Protocol};
+use crate::base::addresses::AddressSet;
+use crate::endpoint::{Endpoint, UrlProtocol};
 
 /// `ADDRESS[,ADDRESS…]=URL`
-pub(super) struct Catch {
-    pub(super) addresses: Vec<Addresses>,
+pub(super) struct CatchSpec {
+    pub(super) addresses: Vec<AddressSet>,
     pub(super) gate: Endpoint,
 }
 
 /// Starts the command under the filter. A process gets the filter of the thread that starts it, so one thread of
 /// `hold` has it. The kernel kills the command when that thread ends, which it does when this is dropped.
-pub(super) struct Catcher {
+pub(super) struct CatchRuntime {
     commands: Sender<Command>,
     children: Receiver<io::Result<Child>>,
     ports: Sender<CaughtPorts>,
-    findings: Findings,
+    findings: CatchFindings,
 }
 
-impl Catch {
-    pub(super) fn read(text: &str) -> Result<Catch, CatchError> {
+impl CatchSpec {
+    pub(super) fn read(text: &str) -> Result<CatchSpec, CatchError> {
         let (list, url) = text
             .split_once('=')
             .filter(|(_, url)| url.contains("://"))
             .ok_or(CatchError::Form)?;
-        let addresses: Option<Vec<_>> = items(list).map(Addresses::read).collect();
+        let addresses: Option<Vec<_>> = items(list).map(AddressSet::read).collect();
         let addresses = addresses.ok_or(CatchError::Form)?;
         let first = || addresses[0].clone();
         let gate = Endpoint::read(url.trim()).map_err(|error| CatchError::Gate(first(), error))?;
         let many = addresses.iter().find(|one| !one.is_one_server());
         match (gate.protocol, many) {
-            (Protocol::Tcp, _) if gate.resource().is_empty() => Err(CatchError::NoResource(first())),
-            (Protocol::Tcp, _) | (_, None) => Ok(Catch { addresses, gate }),
+            (UrlProtocol::Tcp, _) if gate.resource().is_empty() => Err(CatchError::NoResource(first())),
+            (UrlProtocol::Tcp, _) | (_, None) => Ok(CatchSpec { addresses, gate }),
             (_, Some(many)) => Err(CatchError::ManyHosts(many.clone())),
         }
     }
@@ -78,10 +78,13 @@ impl Catch {
     }
 }
 
-impl Catcher {
+impl CatchRuntime {
     /// Does everything that this system could refuse, so that `hold` fails before it takes a lock.
-    pub(super) fn new(catches: &[Catch], direct: Option<&Direct>) -> Result<Catcher, CatchError> {
-        let table = Table::new(catches)?;
+    pub(super) fn new(
+        catches: &[CatchSpec],
+        direct: Option<&DirectAddresses>,
+    ) -> Result<CatchRuntime, CatchError> {
+        let table = CatchTable::new(catches)?;
         let allowed = direct.map(|direct| direct.resolve(&table)).transpose()?;
         for (call, name) in [
             (libc::SYS_seccomp, "seccomp"),
@@ -91,11 +94,13 @@ impl Catcher {
                 return Err(CatchError::Forbidden(name));
             }
         }
-        let sockets = Sockets::new()?;
-        let reports = Reports {
-            new_sockets: sockets.are_made_here(),
+        let sockets = JobSockets::new()?;
+        let reports = InterceptedCalls {
+            new_sockets: sockets.are_created_here(),
             // The clients of the protocols that a gate knows don't need it.
-            peer_names: catches.iter().any(|catch| catch.gate.protocol == Protocol::Tcp),
+            peer_names: catches
+                .iter()
+                .any(|catch| catch.gate.protocol == UrlProtocol::Tcp),
         };
         let (commands, to_start) = channel::<Command>();
         let (started, children) = channel();
@@ -107,19 +112,19 @@ impl Catcher {
                 let _the_caller_waits = started.send(command.spawn());
             }
         })?;
-        let calls = Calls::new(listener.recv().map_err(io::Error::other)??)?;
-        let findings = Findings {
+        let calls = SeccompListener::new(listener.recv().map_err(io::Error::other)??)?;
+        let findings = CatchFindings {
             unlisted: Arc::default(),
-            old_addresses: OldAddresses::start()?,
+            old_addresses: OldAddressChecker::start()?,
         };
         let shared = findings.clone();
         // It serves until the process ends, because a job that is being ended still makes other connections.
         thread::Builder::new().spawn(move || {
             if let Ok(ports) = opened.recv() {
-                Supervisor::new(table, allowed, sockets, ports, shared).serve(&calls);
+                SeccompSupervisor::new(table, allowed, sockets, ports, shared).serve(&calls);
             }
         })?;
-        Ok(Catcher {
+        Ok(CatchRuntime {
             commands,
             children,
             ports,

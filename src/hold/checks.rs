@@ -1,54 +1,56 @@
 //! The checks that `hold` makes before it connects, one by one. With them, a job's file can report each problem at its line.
 
-use super::catch::{Catch, Direct};
-use super::claim::Claim;
+use super::catch::{CatchSpec, DirectAddresses};
+use super::claim::ResourceClaim;
 use super::presented::VARIABLES;
 use super::term::FOLLOWER;
-use super::via::Via;
-use super::{Options, Stop, check_header, choice, say, skippable};
+use super::via::ViaSpec;
+use super::{HoldError, HoldOptions, check_header, prepared_locks, say, skippable};
 use crate::endpoint::GATES;
 use crate::locks::Lease;
 
-pub(crate) fn via(text: &str) -> Result<(), Stop> {
-    Ok(Via::read(text).map(drop)?)
+pub(crate) fn via(text: &str) -> Result<(), HoldError> {
+    Ok(ViaSpec::read(text).map(drop)?)
 }
 
-pub(crate) fn catch(text: &str) -> Result<(), Stop> {
-    Ok(Catch::read(text).map(drop)?)
+pub(crate) fn catch(text: &str) -> Result<(), HoldError> {
+    Ok(CatchSpec::read(text).map(drop)?)
 }
 
-pub(crate) fn direct(text: &str) -> Result<(), Stop> {
-    Ok(Direct::read(&[text.to_owned()]).map(drop)?)
+pub(crate) fn direct(text: &str) -> Result<(), HoldError> {
+    Ok(DirectAddresses::read(&[text.to_owned()]).map(drop)?)
 }
 
-pub(crate) fn claim(text: &str) -> Result<(), Stop> {
-    Ok(Claim::read(text).map(drop)?)
+pub(crate) fn claim(text: &str) -> Result<(), HoldError> {
+    Ok(ResourceClaim::read(text).map(drop)?)
 }
 
-pub(crate) fn header(text: &str) -> Result<(), Stop> {
+pub(crate) fn header(text: &str) -> Result<(), HoldError> {
     Ok(check_header(text)?)
 }
 
 /// The URLs and the names of the locks, or of the election.
-pub(crate) fn locks(options: &Options) -> Result<(), Stop> {
+pub(crate) fn locks(options: &HoldOptions) -> Result<(), HoldError> {
     say::begin(&options.locks);
     Ok(match &options.identity {
-        Some(pattern) => choice::follow(options, pattern).map(drop),
-        None => choice::open(options).map(drop),
+        Some(pattern) => prepared_locks::follow(options, pattern).map(drop),
+        None => prepared_locks::open(options).map(drop),
     }?)
 }
 
 /// The ttl and the grace.
-pub(crate) fn times(options: &Options) -> Result<(), Stop> {
+pub(crate) fn times(options: &HoldOptions) -> Result<(), HoldError> {
     let grace = options.grace.filter(|_| options.identity.is_none());
-    Lease::new(options.ttl, grace).map(drop).map_err(Stop::failed)
+    Lease::new(options.ttl, grace)
+        .map(drop)
+        .map_err(HoldError::failed)
 }
 
 /// Whether each `--may-skip` names a way.
-pub(crate) fn skippable(options: &Options) -> Result<(), Stop> {
-    let vias = Vec::from_iter(options.via.iter().flat_map(|text| Via::read(text)));
-    let catches = Vec::from_iter(options.catch.iter().flat_map(|text| Catch::read(text)));
-    Ok(skippable::ways(&options.skippable, &vias, &catches).map(drop)?)
+pub(crate) fn skippable(options: &HoldOptions) -> Result<(), HoldError> {
+    let vias = Vec::from_iter(options.via.iter().flat_map(|text| ViaSpec::read(text)));
+    let catches = Vec::from_iter(options.catch.iter().flat_map(|text| CatchSpec::read(text)));
+    Ok(skippable::routes(&options.skippable, &vias, &catches).map(drop)?)
 }
 
 /// The variables that `hold` sets for the command, besides those of `--via`.

@@ -9,100 +9,102 @@ use bytes::Bytes;
 use hyper::Response;
 use tokio::time::{sleep, timeout};
 
-use super::arguments::ArgumentError;
-use super::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD, Presented};
+use super::arguments::HoldArgumentError;
+use super::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD, PresentedTokens};
 use super::say::say;
-use super::term::Term;
-use super::via::{Absence, NoReport, Question, claim_over_tcp, is_worth_a_wait};
-use super::{FAILED, LOST, Options, RETRY, SILENT_MAX, Stop};
+use super::term::HolderTerm;
+use super::via::{GateOutage, ReportQuery, ReportQueryError, claim_over_tcp, is_retryable};
+use super::{FAILED, HoldError, HoldOptions, LOST, RETRY, SILENT_MAX};
 use crate::base::Reason;
 use crate::clients::ClientError;
-use crate::clients::http::{Head, PASSWORD};
-use crate::endpoint::{Endpoint, Protocol};
-use crate::report::{Refusal, RefusalKind};
-use crate::wire::destination::Answer;
+use crate::clients::http::{OutgoingHead, PASSWORD};
+use crate::endpoint::{Endpoint, UrlProtocol};
+use crate::report::{GateRefusal, RefusalKind};
+use crate::wire::destination::PrefaceResponse;
 use crate::wire::report::LOGIN_FIELD;
 
 /// A URL whose resource is claimed.
-pub(super) struct Claim {
+pub(super) struct ResourceClaim {
     /// The URL as messages show it: without its login and its query, which may be secret.
     shown: String,
     pub(super) gate: Endpoint,
 }
 
-enum Outcome {
+enum ClaimOutcome {
     Made,
     Observed,
     Unfenced,
-    Refused(Refusal),
+    Refused(GateRefusal),
     /// The gate has refused the login, with this detail.
     NoLogin(String),
 }
 
-impl Claim {
-    pub(super) fn read(url: &str) -> Result<Claim, ArgumentError> {
-        let gate = Endpoint::read(url).map_err(ArgumentError::ClaimUrl)?;
-        if gate.protocol != Protocol::Http && (gate.protocol != Protocol::Tcp || gate.resource().is_empty()) {
-            return Err(ArgumentError::ClaimWithoutResource);
+impl ResourceClaim {
+    pub(super) fn read(url: &str) -> Result<ResourceClaim, HoldArgumentError> {
+        let gate = Endpoint::read(url).map_err(HoldArgumentError::ClaimUrl)?;
+        if gate.protocol != UrlProtocol::Http
+            && (gate.protocol != UrlProtocol::Tcp || gate.resource().is_empty())
+        {
+            return Err(HoldArgumentError::ClaimWithoutResource);
         }
-        Ok(Claim {
+        Ok(ResourceClaim {
             shown: gate.shown().unwrap_or_else(|| "the URL of --claim".into()),
             gate,
         })
     }
 
     /// Claims the resource. Returns once the older writes have settled.
-    pub(super) async fn make(&self, term: &Term, options: &Options) -> Result<(), Stop> {
+    pub(super) async fn make(&self, term: &HolderTerm, options: &HoldOptions) -> Result<(), HoldError> {
         let presented = term.presented().expect("--claim needs a lock");
         let url = &self.shown;
-        let mut has_told = false;
-        let mut tell_once = |message: String| {
-            if !std::mem::replace(&mut has_told, true) {
+        let mut has_reported = false;
+        let mut say_once = |message: String| {
+            if !std::mem::replace(&mut has_reported, true) {
                 say!("{message}");
             }
         };
-        let absence = Absence::default();
+        let outage = GateOutage::default();
         loop {
-            let mut asking = pin!(self.ask(presented, &options.header));
-            let answer = match timeout(SILENT_MAX, &mut asking).await {
-                Ok(answer) => answer,
+            let mut asking = pin!(self.send(presented, &options.header));
+            let response = match timeout(SILENT_MAX, &mut asking).await {
+                Ok(response) => response,
                 Err(_late) => {
-                    tell_once(format!("waiting until older writes to {url} have settled"));
+                    say_once(format!("waiting until older writes to {url} have settled"));
                     asking.await
                 }
             };
-            if answer.as_ref().is_err_and(is_worth_a_wait) && absence.wait().await {
+            if response.as_ref().is_err_and(is_retryable) && outage.wait().await {
                 continue;
             }
-            let answer = answer.map_err(|error| match error {
-                ClientError::Keys(error) => Stop::failed(format!("{url} can't be claimed: {error}")),
-                error => Stop::failed(format!("{url} can't be claimed: no gate answers there: {error}")),
+            let response = response.map_err(|error| match error {
+                ClientError::Keys(error) => HoldError::failed(format!("{url} can't be claimed: {error}")),
+                error => HoldError::failed(format!("{url} can't be claimed: no gate answers there: {error}")),
             })?;
-            let why = match answer {
-                Outcome::Made => return Ok(()),
-                Outcome::Observed if options.strict => {
+            let why = match response {
+                ClaimOutcome::Made => return Ok(()),
+                ClaimOutcome::Observed if options.strict => {
                     "its rule has mode: observe, which --strict forbids; remove that key".into()
                 }
-                Outcome::Observed => {
+                ClaimOutcome::Observed => {
                     say!("warning: the rule for {url} only observes, and refuses nothing yet");
                     return Ok(());
                 }
-                Outcome::Unfenced => "no rule fences it, or there is no gate".into(),
-                Outcome::NoLogin(detail) => format!(
+                ClaimOutcome::Unfenced => "no rule fences it, or there is no gate".into(),
+                ClaimOutcome::NoLogin(detail) => format!(
                     "{detail}; put the job's keys into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or its user into the URL and its password into {PASSWORD}"
                 ),
-                Outcome::Refused(refusal) if refusal.kind() == RefusalKind::Temporary => {
-                    tell_once(format!("{url} can't be claimed yet: {refusal}"));
+                ClaimOutcome::Refused(refusal) if refusal.kind() == RefusalKind::Temporary => {
+                    say_once(format!("{url} can't be claimed yet: {refusal}"));
                     sleep(RETRY).await;
                     continue;
                 }
-                Outcome::Refused(refusal) => return Err(self.refused(&refusal, term)),
+                ClaimOutcome::Refused(refusal) => return Err(self.refused(&refusal, term)),
             };
-            return Err(Stop::failed(format!("{url} can't be claimed: {why}")));
+            return Err(HoldError::failed(format!("{url} can't be claimed: {why}")));
         }
     }
 
-    fn refused(&self, refusal: &Refusal, term: &Term) -> Stop {
+    fn refused(&self, refusal: &GateRefusal, term: &HolderTerm) -> HoldError {
         let is_stale = refusal.reason == Some(Reason::StaleToken);
         let advice = if is_stale && !refusal.is_gone_back() {
             ". Another lock guards this resource too, or its earlier tokens came from another lock service: \
@@ -110,25 +112,27 @@ impl Claim {
         } else if refusal.reason == Some(Reason::MissingToken) {
             "; name the header field that the rule reads with --header"
         } else {
-            term.cure(refusal)
+            term.hint(refusal)
         };
         let message = format!("{} can't be claimed: {refusal}{advice}", self.shown);
-        Stop::new(if is_stale { LOST } else { FAILED }, message)
+        HoldError::new(if is_stale { LOST } else { FAILED }, message)
     }
 
-    async fn ask(&self, presented: &Presented, header: &str) -> Result<Outcome, ClientError> {
+    async fn send(&self, presented: &PresentedTokens, header: &str) -> Result<ClaimOutcome, ClientError> {
         match self.gate.protocol {
-            Protocol::Tcp => Ok(Outcome::of_tcp(claim_over_tcp(&self.gate, presented).await?)),
-            _ => Ok(Outcome::of_http(&self.ask_over_http(presented, header).await?)),
+            UrlProtocol::Tcp => Ok(ClaimOutcome::of_tcp(claim_over_tcp(&self.gate, presented).await?)),
+            _ => Ok(ClaimOutcome::of_http(
+                &self.send_over_http(presented, header).await?,
+            )),
         }
     }
 
-    async fn ask_over_http(
+    async fn send_over_http(
         &self,
-        presented: &Presented,
+        presented: &PresentedTokens,
         header: &str,
     ) -> Result<Response<Bytes>, ClientError> {
-        let place = &self.gate.places[0];
+        let place = &self.gate.hosts[0];
         let slash = if self.gate.rest.starts_with('/') { "" } else { "/" };
         let target = &format!("{slash}{}", self.gate.rest);
         let mut fields = vec![
@@ -139,50 +143,50 @@ impl Claim {
         fields.extend(presented.name().map(|name| (NAME_FIELD, name)));
         fields.extend(presented.list().map(|list| (LIST_FIELD, list)));
         // The job's secret goes only to a gate that asks for one.
-        let kinds = match Question::about(target).ask(&self.gate).await {
+        let kinds = match ReportQuery::about(target).send(&self.gate).await {
             Ok(report) => report.logins,
             // If the gate came back now, it would get a claim without a login.
-            Err(NoReport::Unreachable { cause, .. }) if is_worth_a_wait(&cause) => {
+            Err(ReportQueryError::Unreachable { cause, .. }) if is_retryable(&cause) => {
                 return Err(Arc::into_inner(cause).expect("the error was not cloned"));
             }
             Err(_) => Vec::new(),
         };
-        let head = Head {
+        let head = OutgoingHead {
             method: "HEAD",
-            host: &place.host,
+            host: &place.display_name,
             target,
             fields: &fields,
         };
         let login = self.gate.http_login(&kinds).await?;
-        Ok(login.ask(place.connect().await?, head, b"").await?)
+        Ok(login.send(place.connect().await?, head, b"").await?)
     }
 }
 
-impl Outcome {
-    fn of_http(answer: &Response<Bytes>) -> Outcome {
-        let detail = field(answer, "fencegate-detail").unwrap_or_default();
-        match field(answer, "fencegate-reason") {
-            Some(reason) => Outcome::Refused(Refusal::new(reason.as_ref(), &detail)),
-            None if field(answer, LOGIN_FIELD).is_some() => Outcome::NoLogin(detail.into_owned()),
-            None if answer.status() != 204 || field(answer, "fencegate-resource").is_none() => {
-                Outcome::Unfenced
+impl ClaimOutcome {
+    fn of_http(response: &Response<Bytes>) -> ClaimOutcome {
+        let detail = field(response, "fencegate-detail").unwrap_or_default();
+        match field(response, "fencegate-reason") {
+            Some(reason) => ClaimOutcome::Refused(GateRefusal::new(reason.as_ref(), &detail)),
+            None if field(response, LOGIN_FIELD).is_some() => ClaimOutcome::NoLogin(detail.into_owned()),
+            None if response.status() != 204 || field(response, "fencegate-resource").is_none() => {
+                ClaimOutcome::Unfenced
             }
-            None if field(answer, "fencegate-mode").is_some() => Outcome::Observed,
-            None => Outcome::Made,
+            None if field(response, "fencegate-mode").is_some() => ClaimOutcome::Observed,
+            None => ClaimOutcome::Made,
         }
     }
 
-    fn of_tcp(answer: Answer) -> Outcome {
-        match answer {
-            Answer::Connected => Outcome::Made,
-            Answer::Observed => Outcome::Observed,
-            Answer::Elsewhere => Outcome::Unfenced,
-            Answer::Refused(why) => Outcome::Refused(Refusal::read(&why)),
+    fn of_tcp(response: PrefaceResponse) -> ClaimOutcome {
+        match response {
+            PrefaceResponse::Connected => ClaimOutcome::Made,
+            PrefaceResponse::Observed => ClaimOutcome::Observed,
+            PrefaceResponse::Elsewhere => ClaimOutcome::Unfenced,
+            PrefaceResponse::Refused(why) => ClaimOutcome::Refused(GateRefusal::read(&why)),
         }
     }
 }
 
-fn field<'a>(answer: &'a Response<Bytes>, name: &str) -> Option<Cow<'a, str>> {
-    let value = answer.headers().get(name)?;
+fn field<'a>(response: &'a Response<Bytes>, name: &str) -> Option<Cow<'a, str>> {
+    let value = response.headers().get(name)?;
     Some(String::from_utf8_lossy(value.as_bytes()))
 }

@@ -1,12 +1,12 @@
 //! The job that runs under the lock: the command, and every process that it has started.
 //!
 //! The command leads a process group of its own. At a terminal it stays in the group of this process, so that
-//! Ctrl-C, Ctrl-Z, prompts and pipelines work as without a lock. `members.rs` finds the job's processes and signals
+//! Ctrl-C, Ctrl-Z, prompts and pipelines work as without a lock. `job_processes.rs` finds the job's processes and signals
 //! them. `reaper.rs` keeps them apart from children that `hold` has inherited, and `kill_on_exit.rs` lets them die
 //! with `hold`.
 
+mod job_processes;
 mod kill_on_exit;
-mod members;
 mod reaper;
 mod terminal;
 mod time_limit;
@@ -22,32 +22,32 @@ use rustix::process::setpgid;
 use tokio::signal::unix::{self, SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
 
+use self::job_processes::{JobProcesses, ProcessScan};
 use self::kill_on_exit::KillOnExit;
-use self::members::{Look, Members};
 use self::reaper::Reaper;
-use self::terminal::Terminal;
+use self::terminal::ControllingTerminal;
 pub(super) use self::time_limit::TimeLimit;
-use super::processes::{self, Process};
+use super::processes::{self, ProcessInfo};
 use super::say::say;
-use super::signals::{self, Signal, exit_code_of};
-use super::{Receivers, SILENT_MAX, Stop, TIMED_OUT};
+use super::signals::{self, JobSignal, exit_code_of};
+use super::{HoldError, SILENT_MAX, SignalReceivers, TIMED_OUT};
 use crate::base::clock::boot_now;
 
 /// The command and the processes that it has started.
-pub(super) struct Job {
-    members: Members,
+pub(super) struct RunningJob {
+    processes: JobProcesses,
     /// How the command has ended.
     status: Option<ExitStatus>,
-    receivers: Receivers,
+    receivers: SignalReceivers,
     /// The command alone has got this signal. The processes that outlive it get it then.
-    signal_for_rest: Option<Signal>,
+    signal_for_leftovers: Option<JobSignal>,
     limit: Option<TimeLimit>,
     was_asked_to_end: bool,
-    was_told_to_stop: bool,
+    got_term_or_int: bool,
     /// Why `hold` still waits.
-    notice_of_rest: Notice,
-    notice_of_survivor: Notice,
-    terminal: Option<Terminal>,
+    leftover_notice: DelayedNotice,
+    survivor_notice: DelayedNotice,
+    terminal: Option<ControllingTerminal>,
     /// Receives a signal when a child process has ended.
     children: unix::Signal,
     kill_on_exit: KillOnExit,
@@ -56,7 +56,7 @@ pub(super) struct Job {
 
 /// The processes that outlive the command.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Rest {
+pub(super) enum LeftoverPolicy {
     KeepsLock,
     /// They are not waited for after a crash: they could keep the term of a dead service for ever.
     FailsToo,
@@ -64,29 +64,29 @@ pub(super) enum Rest {
 
 /// A message that is shown at most once, when its cause has lasted for some time.
 #[derive(Default)]
-struct Notice {
+struct DelayedNotice {
     since: Option<Instant>,
     is_shown: bool,
 }
 
-impl Job {
+impl RunningJob {
     /// Starts the command with these variables and those of this process. A variable without a value is removed.
     pub(super) fn start(
         command: &[OsString],
         variables: Vec<(String, Option<String>)>,
-        receivers: Receivers,
+        receivers: SignalReceivers,
         limit: Option<TimeLimit>,
         spawn: impl FnOnce(Command) -> io::Result<Child>,
-    ) -> Result<Job, Stop> {
+    ) -> Result<RunningJob, HoldError> {
         let children = signal(SignalKind::child())
-            .map_err(|error| Stop::failed(format!("signals can't be received: {error}")))?;
-        let no_pipe = |error| Stop::failed(format!("no pipe can be opened: {error}"));
+            .map_err(|error| HoldError::failed(format!("signals can't be received: {error}")))?;
+        let no_pipe = |error| HoldError::failed(format!("no pipe can be opened: {error}"));
         let mut reaper = Reaper::new().map_err(no_pipe)?;
         let kill_on_exit = KillOnExit::new().map_err(no_pipe)?;
-        let terminal = Terminal::open();
+        let terminal = ControllingTerminal::open();
         let has_own_group = terminal.is_none();
         let mut process = process_of(command, variables);
-        let (move_below_reaper, die_with) = (reaper.preparation(), kill_on_exit.preparation());
+        let (move_below_reaper, die_with) = (reaper.pre_exec_hook(), kill_on_exit.pre_exec_hook());
         let prepare = move || {
             let parent = move_below_reaper()?;
             if has_own_group {
@@ -97,18 +97,18 @@ impl Job {
         };
         // SAFETY: the function makes only system calls that are allowed between fork and exec.
         unsafe { process.pre_exec(prepare) };
-        let started = spawn(process).and_then(|child| reaper.note_start(&child));
-        let command = started.map_err(|error| not_started(&command[0], &error))?;
-        Ok(Job {
-            members: Members::new(command, has_own_group),
+        let started = spawn(process).and_then(|child| reaper.record_start(&child));
+        let command = started.map_err(|error| start_error(&command[0], &error))?;
+        Ok(RunningJob {
+            processes: JobProcesses::new(command, has_own_group),
             status: None,
             receivers,
-            signal_for_rest: None,
+            signal_for_leftovers: None,
             limit,
             was_asked_to_end: false,
-            was_told_to_stop: false,
-            notice_of_rest: Notice::default(),
-            notice_of_survivor: Notice::default(),
+            got_term_or_int: false,
+            leftover_notice: DelayedNotice::default(),
+            survivor_notice: DelayedNotice::default(),
             terminal,
             children,
             kill_on_exit,
@@ -122,8 +122,8 @@ impl Job {
     }
 
     /// Passes on a signal that `hold` has got.
-    pub(super) fn signal(&mut self, signal: Signal) {
-        let is_for_all = self.receivers == Receivers::All;
+    pub(super) fn signal(&mut self, signal: JobSignal) {
+        let is_for_all = self.receivers == SignalReceivers::All;
         // A shell ignores INT and QUIT for each program in its background, but that program may set its own handler.
         // The HUP of a logout must not reach a job under `nohup`, not even one that has a handler.
         let may_be_handled =
@@ -131,44 +131,44 @@ impl Job {
         if signal.is_ignored && (signal.has_reached_group || !may_be_handled) {
             return;
         }
-        self.was_told_to_stop |= signal.tells_to_stop();
-        self.was_asked_to_end |= signal.tells_to_stop() || is_for_all && signal.asks_to_end();
+        self.got_term_or_int |= signal.is_term_or_int();
+        self.was_asked_to_end |= signal.is_term_or_int() || is_for_all && signal.asks_to_end();
         self.deliver(signal);
     }
 
-    fn deliver(&mut self, signal: Signal) {
-        if self.receivers == Receivers::All || self.status.is_some() {
-            return self.members.signal_all(signal);
+    fn deliver(&mut self, signal: JobSignal) {
+        if self.receivers == SignalReceivers::All || self.status.is_some() {
+            return self.processes.signal_all(signal);
         }
-        if signal.tells_to_stop() {
-            self.members.adopt_workers();
-            self.signal_for_rest = Some(signal);
+        if signal.is_term_or_int() {
+            self.processes.adopt_workers();
+            self.signal_for_leftovers = Some(signal);
         }
-        self.members.signal_command(signal);
+        self.processes.signal_command(signal);
     }
 
     /// Whether the signal is going to stop the job. gunicorn, for one, takes TTIN and TTOU as orders.
-    pub(super) fn is_stopped_by(&self, signal: Signal) -> bool {
-        let may_be_order = self.receivers == Receivers::Command
+    pub(super) fn is_stopped_by(&self, signal: JobSignal) -> bool {
+        let may_be_order = self.receivers == SignalReceivers::Command
             && signal.number != libc::SIGTSTP
             && !signal.has_reached_group;
-        signal.stops() && !(may_be_order && processes::catches(self.members.command(), signal.number))
+        signal.stops() && !(may_be_order && processes::catches(self.processes.command(), signal.number))
     }
 
     /// Stops the whole job, and then this process. Returns when this process goes on; the job is still
     /// stopped then.
-    pub(super) fn pause(&mut self, signal: Signal) {
-        signals::obey(signal.number, || self.members.stop(signal));
+    pub(super) fn pause(&mut self, signal: JobSignal) {
+        signals::raise_with_default_action(signal.number, || self.processes.stop(signal));
     }
 
-    /// Lets the job go on after [`Job::pause`].
+    /// Lets the job go on after [`RunningJob::pause`].
     pub(super) fn resume() {
-        members::resume();
+        job_processes::resume();
     }
 
     /// A process that has left the job's sessions, and still runs.
     pub(super) fn daemon(&self) -> Option<i32> {
-        self.members.daemon()
+        self.processes.daemon()
     }
 
     /// Whether somebody has sent the job TERM, or a similar signal.
@@ -177,30 +177,30 @@ impl Job {
     }
 
     /// Whether the job has got TERM or INT. A service outlives HUP, and some outlive QUIT.
-    pub(super) fn was_told_to_stop(&self) -> bool {
-        self.was_told_to_stop
+    pub(super) fn got_term_or_int(&self) -> bool {
+        self.got_term_or_int
     }
 
     /// The command's exit code counts only if the job has ended within `--at-most`.
-    pub(super) fn outcome(&self, code: u8) -> Result<u8, Stop> {
+    pub(super) fn outcome(&self, code: u8) -> Result<u8, HoldError> {
         match self.limit.as_ref().and_then(TimeLimit::exceeded) {
-            Some(why) => Err(Stop::new(TIMED_OUT, why)),
+            Some(why) => Err(HoldError::new(TIMED_OUT, why)),
             None => Ok(code),
         }
     }
 
     /// Waits until the whole job has ended, and returns the exit code of the command.
     pub(super) async fn ended(&mut self) -> u8 {
-        self.wait(Rest::KeepsLock).await
+        self.wait(LeftoverPolicy::KeepsLock).await
     }
 
-    /// As [`Job::ended`], but `rest` says what the processes mean that the command leaves behind.
-    pub(super) async fn wait(&mut self, rest: Rest) -> u8 {
+    /// As [`RunningJob::ended`], but `leftovers` says what the processes mean that the command leaves behind.
+    pub(super) async fn wait(&mut self, leftovers: LeftoverPolicy) -> u8 {
         loop {
             let children = self.reap();
-            let Look { running, workers } = self.members.look();
-            self.members.send_owed(&running);
-            self.kill_on_exit.follow(running.iter().chain(&workers));
+            let ProcessScan { running, workers } = self.processes.scan();
+            self.processes.send_deferred(&running);
+            self.kill_on_exit.cover(running.iter().chain(&workers));
             match (self.status, running.first()) {
                 // A process may have started another one and ended while the lists were read. The other one
                 // is a new child then.
@@ -211,38 +211,40 @@ impl Job {
                     return code_of(status);
                 }
                 (Some(status), Some(_))
-                    if rest == Rest::FailsToo && !status.success() && !self.was_told_to_stop =>
+                    if leftovers == LeftoverPolicy::FailsToo
+                        && !status.success()
+                        && !self.got_term_or_int =>
                 {
                     return code_of(status);
                 }
-                (Some(_), Some(process)) => self.tell_of_rest(process, rest),
+                (Some(_), Some(process)) => self.report_leftover(process, leftovers),
                 _ => {}
             }
             self.enforce_limit();
             tokio::select! {
                 _ = self.children.recv() => {}
-                () = sleep(LOOK_AGAIN) => {}
+                () = sleep(POLL_INTERVAL) => {}
             }
         }
     }
 
     /// Ends the whole job, with its daemons: sends TERM now, and KILL after `grace`.
     pub(super) async fn end(&mut self, grace: Duration) {
-        self.members.include_daemons();
-        self.was_told_to_stop = true;
-        self.signal_for_rest = None;
-        self.notice_of_rest.is_shown = true;
-        let mut patience = grace;
+        self.processes.include_daemons();
+        self.got_term_or_int = true;
+        self.signal_for_leftovers = None;
+        self.leftover_notice.is_shown = true;
+        let mut wait_max = grace;
         if !grace.is_zero() {
-            self.members.signal_all(Signal::own(libc::SIGTERM));
-        } else if self.members.kill_through_parents() {
-            patience = PASSED_ON_WITHIN;
+            self.processes.signal_all(JobSignal::own(libc::SIGTERM));
+        } else if self.processes.kill_through_parents() {
+            wait_max = SIGNAL_RELAY_TIMEOUT;
         } else {
             self.kill();
         }
-        while timeout(patience, self.ended()).await.is_err() {
+        while timeout(wait_max, self.ended()).await.is_err() {
             self.kill();
-            patience = KILL_AGAIN;
+            wait_max = KILL_INTERVAL;
         }
         self.restore_terminal();
     }
@@ -250,21 +252,21 @@ impl Job {
     fn enforce_limit(&mut self) {
         match self.limit.as_mut().and_then(|limit| limit.due(boot_now())) {
             // For many workers, a second request to end means: drop the running task.
-            Some(time_limit::Step::Terminate) if self.was_told_to_stop => {}
-            Some(time_limit::Step::Terminate) => {
-                self.was_told_to_stop = true;
-                self.deliver(Signal::own(libc::SIGTERM));
+            Some(time_limit::TimeLimitAction::Terminate) if self.got_term_or_int => {}
+            Some(time_limit::TimeLimitAction::Terminate) => {
+                self.got_term_or_int = true;
+                self.deliver(JobSignal::own(libc::SIGTERM));
             }
-            Some(time_limit::Step::Kill) => self.kill(),
+            Some(time_limit::TimeLimitAction::Kill) => self.kill(),
             None => {}
         }
     }
 
     /// This must be repeated, because a process may have started another one before it was killed.
     fn kill(&mut self) {
-        self.members.signal_all(Signal::own(libc::SIGKILL));
-        if self.notice_of_survivor.is_due(SILENT_MAX)
-            && let Some(process) = self.members.look().running.first()
+        self.processes.signal_all(JobSignal::own(libc::SIGKILL));
+        if self.survivor_notice.is_due(SILENT_MAX)
+            && let Some(process) = self.processes.scan().running.first()
         {
             say!(
                 "process {} of the job outlives KILL, and hold waits for it. It may belong to another user, or wait for a disk",
@@ -281,17 +283,17 @@ impl Job {
     }
 
     /// Says once that the command has ended and others of its processes still run.
-    fn tell_of_rest(&mut self, process: &Process, rest: Rest) {
-        let patience = match self.was_asked_to_end || self.was_told_to_stop {
+    fn report_leftover(&mut self, process: &ProcessInfo, leftovers: LeftoverPolicy) {
+        let wait_max = match self.was_asked_to_end || self.got_term_or_int {
             true => SILENT_MAX,
             false => Duration::ZERO,
         };
-        if !self.notice_of_rest.is_due(patience) {
+        if !self.leftover_notice.is_due(wait_max) {
             return;
         }
-        let then = match rest {
-            Rest::KeepsLock => "the lock is kept",
-            Rest::FailsToo => "hold waits for it",
+        let then = match leftovers {
+            LeftoverPolicy::KeepsLock => "the lock is kept",
+            LeftoverPolicy::FailsToo => "hold waits for it",
         };
         say!(
             "the command has ended, but it has left process {} running: {then}",
@@ -301,24 +303,24 @@ impl Job {
 
     /// Learns whether the command has ended. Returns the reaper's children.
     fn reap(&mut self) -> Vec<u32> {
-        let reaped = self.reaper.reap(self.members.command());
+        let reaped = self.reaper.reap(self.processes.command());
         self.status = self.status.or(reaped.status);
         if reaped.has_lost_track {
             self.kill_on_exit.kill_now();
         }
         if self.status.is_some()
-            && let Some(signal) = self.signal_for_rest.take()
+            && let Some(signal) = self.signal_for_leftovers.take()
         {
-            self.members.signal_all(signal);
+            self.processes.signal_all(signal);
         }
         reaped.children
     }
 }
 
-impl Notice {
+impl DelayedNotice {
     /// Call this as long as the cause lasts.
-    fn is_due(&mut self, patience: Duration) -> bool {
-        let has_lasted = self.since.get_or_insert_with(Instant::now).elapsed() >= patience;
+    fn is_due(&mut self, wait_max: Duration) -> bool {
+        let has_lasted = self.since.get_or_insert_with(Instant::now).elapsed() >= wait_max;
         has_lasted && !std::mem::replace(&mut self.is_shown, true)
     }
 }
@@ -336,7 +338,7 @@ fn process_of(command: &[OsString], variables: Vec<(String, Option<String>)>) ->
 }
 
 /// An assignment or a whole command line in the place of the program may have a password, so only its start is shown.
-fn not_started(program: &OsStr, error: &io::Error) -> Stop {
+fn start_error(program: &OsStr, error: &io::Error) -> HoldError {
     let program = program.to_string_lossy();
     let message = match program.split_once(|sign: char| sign == '=' || sign.is_whitespace()) {
         Some((start, _)) if !Path::new(&*program).exists() => {
@@ -356,8 +358,8 @@ fn not_started(program: &OsStr, error: &io::Error) -> Stop {
         _ => format!("{program}: {error}"),
     };
     match error.kind() {
-        ErrorKind::NotFound => Stop::new(127, message),
-        _ => Stop::new(126, message),
+        ErrorKind::NotFound => HoldError::new(127, message),
+        _ => HoldError::new(126, message),
     }
 }
 
@@ -368,6 +370,6 @@ fn code_of(status: ExitStatus) -> u8 {
     }
 }
 
-const LOOK_AGAIN: Duration = Duration::from_millis(200);
-const PASSED_ON_WITHIN: Duration = Duration::from_secs(1);
-const KILL_AGAIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const SIGNAL_RELAY_TIMEOUT: Duration = Duration::from_secs(1);
+const KILL_INTERVAL: Duration = Duration::from_millis(50);

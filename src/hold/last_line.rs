@@ -6,15 +6,15 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use super::choice::Chosen;
-use super::presented::Held;
+use super::prepared_locks::PreparedLock;
+use super::presented::HeldLock;
 use super::printable::printable;
-use super::{Options, Stop, Wanted};
+use super::{HoldError, HoldOptions, LockSpec};
 use crate::base::clock::wall_ms;
 use crate::base::time::rfc3339;
 use crate::base::url::has_secret_inside;
 
-pub(super) fn last_line(stop: &Stop, options: &Options) -> String {
+pub(super) fn last_line(error: &HoldError, options: &HoldOptions) -> String {
     let time = rfc3339(wall_ms());
     let plural = if options.locks.len() > 1 { "s" } else { "" };
     let kind = match (&options.identity, options.parties) {
@@ -23,11 +23,11 @@ pub(super) fn last_line(stop: &Stop, options: &Options) -> String {
         (None, None) => "lock",
     };
     let names: Vec<String> = options.locks.iter().map(|lock| name_of(lock, options)).collect();
-    let token = match &stop.token {
+    let token = match &error.token {
         Some(token) => format!("token{plural} {token}"),
         None => "no token".into(),
     };
-    let cause: Vec<&str> = stop.message.lines().collect();
+    let cause: Vec<&str> = error.message.lines().collect();
     format!(
         "{time}, {kind}{plural} {}, {token}: {}",
         names.join(" "),
@@ -37,38 +37,39 @@ pub(super) fn last_line(stop: &Stop, options: &Options) -> String {
 
 /// Adds to the cause which of the locks another process has. This must come before their release, which would let a
 /// waiting process take them.
-pub(super) async fn add_other_holders(stop: &mut Stop, locks: &mut [Chosen], held: &[Held]) {
-    let questions = locks
+pub(super) async fn add_other_holders(error: &mut HoldError, locks: &mut [PreparedLock], held: &[HeldLock]) {
+    let queries = locks
         .iter_mut()
         .zip(held)
-        .map(|(chosen, own)| other_holder(chosen, own));
-    stop.message
-        .extend(join_all(questions).await.into_iter().flatten());
+        .map(|(prepared, own)| other_holder(prepared, own));
+    error
+        .message
+        .extend(join_all(queries).await.into_iter().flatten());
 }
 
-async fn other_holder(chosen: &mut Chosen, own: &Held) -> Option<String> {
+async fn other_holder(prepared: &mut PreparedLock, own: &HeldLock) -> Option<String> {
     // The command of an `exec:` only knows whether this machine leads.
-    if chosen.is_command() {
+    if prepared.is_command() {
         return None;
     }
     let asking = async {
-        match chosen.lock.holder().await {
+        match prepared.lock.holder().await {
             // The connection may have ended with the lock. The next question opens a new one.
-            Err(_) => chosen.lock.holder().await,
-            answer => answer,
+            Err(_) => prepared.lock.holder().await,
+            response => response,
         }
     };
-    let answer = timeout(ANSWER_MAX, asking).await;
-    let number = answer.ok()?.ok()?.filter(|number| *number != own.number)?;
+    let response = timeout(RESPONSE_MAX, asking).await;
+    let token = response.ok()?.ok()?.filter(|token| *token != own.token)?;
     Some(format!(
-        "; another process has {} now, and its token is {number}",
-        chosen.shown
+        "; another process has {} now, and its token is {token}",
+        prepared.shown
     ))
 }
 
 /// Of a lock without a name, only the scheme is shown. The rest of its URL or command may be secret.
-fn name_of(lock: &Wanted, options: &Options) -> String {
-    if let Some(name) = lock.name_for_people(options).filter(|name| !may_be_secret(name)) {
+fn name_of(lock: &LockSpec, options: &HoldOptions) -> String {
+    if let Some(name) = lock.display_name(options).filter(|name| !may_be_secret(name)) {
         return format!("\"{}\"", printable(&name));
     }
     match lock.url.split_once(':') {
@@ -85,4 +86,4 @@ pub(super) fn may_be_secret(name: &str) -> bool {
 }
 
 /// The holder is only for the message, so a lock service that is away delays the end by little.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const RESPONSE_MAX: Duration = Duration::from_secs(1);

@@ -1,31 +1,32 @@
 //! `fencegate hold`: runs a command while it holds a lock, and adds the lock's token to every write of the
 //! command. The command needs no change.
 //!
-//! [`hold`] takes the locks one after the other (`choice.rs`, `holding.rs`, `taking.rs`), and renews them from then on
-//! (`keeping.rs`). With all of them (`running.rs`), it opens the local ports (`via.rs`), makes the claims
+//! [`hold`] takes the locks one after the other (`prepared_locks.rs`, `held_locks.rs`, `acquire.rs`), and renews them from then on
+//! (`renewal.rs`). With all of them (`running.rs`), it opens the local ports (`via.rs`), makes the claims
 //! (`claim.rs`) and runs the command (`job.rs`). If a lock is lost, it closes the ports first, and then ends the
 //! command. If the command ends by itself, `verdict/` decides whether its exit code 0 stays.
 //! `recording.rs` notes the run beside the locks, and `status.rs` reads that.
-//! With `--follow` it takes no lock, and reads the command's own election (`following.rs`, `term.rs`).
+//! With `--follow` it takes no lock, and reads the command's own election (`follow.rs`, `term.rs`).
 
+mod acquire;
 mod arguments;
 mod catch;
 pub(crate) mod checks;
-mod choice;
 mod claim;
-mod flush;
-mod following;
-mod holding;
+mod exit_code;
+mod flush_warning;
+mod follow;
+mod held_locks;
 mod job;
-mod judging;
-mod keeping;
 mod last_line;
 mod options;
+mod prepared_locks;
 mod presented;
 mod printable;
 mod processes;
 mod proxies;
 mod recording;
+mod renewal;
 mod running;
 mod say;
 mod signals;
@@ -33,33 +34,32 @@ mod skippable;
 mod status;
 mod strict;
 mod system_calls;
-mod taking;
 mod term;
-mod trial;
 mod upstream;
 mod verdict;
+mod verify_support;
 mod via;
 
 use std::collections::HashSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use self::arguments::ArgumentError;
-use self::catch::{Catch, Catcher, Direct};
-use self::claim::Claim;
+use self::arguments::HoldArgumentError;
+use self::catch::{CatchRuntime, CatchSpec, DirectAddresses};
+use self::claim::ResourceClaim;
 use self::last_line::last_line;
-pub(crate) use self::options::{Options, Receivers, Wanted};
+pub(crate) use self::options::{HoldOptions, LockSpec, SignalReceivers};
 use self::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD};
 use self::running::run_under_locks;
 use self::say::say;
-use self::signals::{Signals, exit_code_of};
-pub(crate) use self::status::{Report, holder_text, read_status};
-use self::term::Term;
-pub(crate) use self::trial::{Token, Trial};
+use self::signals::{SignalStream, exit_code_of};
+pub(crate) use self::status::{LockStatusReport, holder_text, read_status};
+use self::term::HolderTerm;
 pub(crate) use self::upstream::leads_to;
 use self::verdict::Strictness;
-use self::via::Via;
-pub(crate) use self::via::{NoReport, OwnPort, Question};
+pub(crate) use self::verify_support::{HolderTokens, VerifyPlan};
+use self::via::ViaSpec;
+pub(crate) use self::via::{InternalPort, ReportQuery, ReportQueryError};
 use crate::decide::rules::is_field_name;
 use crate::endpoint::Endpoint;
 use crate::locks::Lease;
@@ -68,8 +68,8 @@ use crate::report::WritingRead;
 
 /// Why the command was not run, or not to its end.
 #[derive(Debug, thiserror::Error)]
-#[error("{}", say::hidden(message.clone()))]
-pub(crate) struct Stop {
+#[error("{}", say::redacted(message.clone()))]
+pub(crate) struct HoldError {
     pub(crate) exit_code: u8,
     message: String,
     /// The gate may not have got all writes yet. So the lock is not released, and ends with its ttl.
@@ -83,14 +83,14 @@ pub(crate) struct Stop {
 }
 
 /// The options, checked before `hold` takes the lock.
-struct Plan<'a> {
-    options: &'a Options,
+struct HoldPlan<'a> {
+    options: &'a HoldOptions,
     lease: Lease,
-    vias: Vec<Via>,
-    catches: Vec<Catch>,
-    direct: Option<Direct>,
-    catcher: Option<Catcher>,
-    claims: Vec<Claim>,
+    vias: Vec<ViaSpec>,
+    catches: Vec<CatchSpec>,
+    direct: Option<DirectAddresses>,
+    catcher: Option<CatchRuntime>,
+    claims: Vec<ResourceClaim>,
     /// The indices of the ways that the job may leave unused.
     skippable: Vec<usize>,
     /// What the gates have said before the job, each entry with the index of its way.
@@ -98,7 +98,7 @@ struct Plan<'a> {
 }
 
 /// Runs a command under a lock.
-pub(crate) fn run(options: &Options) -> ExitCode {
+pub(crate) fn run(options: &HoldOptions) -> ExitCode {
     say::begin(&options.locks);
     if options.skips_if_busy {
         say::defer();
@@ -109,19 +109,19 @@ pub(crate) fn run(options: &Options) -> ExitCode {
     let code = match task::runtime() {
         Ok(runtime) => runtime.block_on(async {
             let holding = async {
-                let mut signals = Signals::new()
-                    .map_err(|error| Stop::failed(format!("signals can't be received: {error}")))?;
+                let mut signals = SignalStream::new()
+                    .map_err(|error| HoldError::failed(format!("signals can't be received: {error}")))?;
                 let outcome = hold(options, &mut signals).await;
                 was_group_interrupted = signals.was_group_interrupted();
                 outcome
             };
-            holding.await.unwrap_or_else(|stop| {
-                if stop.is_skip {
+            holding.await.unwrap_or_else(|error| {
+                if error.is_skip {
                     say::discard();
                     return 0;
                 }
-                say!("{}", last_line(&stop, options));
-                stop.exit_code
+                say!("{}", last_line(&error, options));
+                error.exit_code
             })
         }),
         Err(error) => {
@@ -132,32 +132,32 @@ pub(crate) fn run(options: &Options) -> ExitCode {
     say::finish();
     if code == exit_code_of(libc::SIGINT) && was_group_interrupted {
         // After Ctrl-C, a shell ends its script only if SIGINT has ended this process too.
-        signals::obey(libc::SIGINT, || {});
+        signals::raise_with_default_action(libc::SIGINT, || {});
     }
     ExitCode::from(code)
 }
 
-async fn hold(options: &Options, signals: &mut Signals) -> Result<u8, Stop> {
-    let mut plan = Plan::new(options)?;
+async fn hold(options: &HoldOptions, signals: &mut SignalStream) -> Result<u8, HoldError> {
+    let mut plan = HoldPlan::new(options)?;
     if !processes::has_own_proc() {
-        return Err(Stop::failed(
+        return Err(HoldError::failed(
             "/proc doesn't list the children of this process, so hold couldn't see its job end; \
              mount a /proc for this PID namespace, as with unshare --mount-proc",
         ));
     }
     if !plan.catches.is_empty() {
-        plan.catcher = Some(Catcher::new(&plan.catches, plan.direct.as_ref())?);
+        plan.catcher = Some(CatchRuntime::new(&plan.catches, plan.direct.as_ref())?);
     }
     let checking = async {
-        flush::warn(&plan).await;
+        flush_warning::warn(&plan).await;
         strict::before_job(&plan).await
     };
     plan.writing_reads = tokio::select! {
         checked = checking => checked?,
-        signal = signals.ending() => return Err(Stop::by_signal(signal, "before the command was started")),
+        signal = signals.next_terminating() => return Err(HoldError::by_signal(signal, "before the command was started")),
     };
     let code = match &options.identity {
-        Some(pattern) => following::follow(pattern, &plan, signals).await,
+        Some(pattern) => follow::follow(pattern, &plan, signals).await,
         None => run_under_locks(&plan, signals).await,
     };
     if let Some(catcher) = &plan.catcher {
@@ -166,37 +166,38 @@ async fn hold(options: &Options, signals: &mut Signals) -> Result<u8, Stop> {
     code
 }
 
-impl Plan<'_> {
-    fn new(options: &Options) -> Result<Plan<'_>, Stop> {
+impl HoldPlan<'_> {
+    fn new(options: &HoldOptions) -> Result<HoldPlan<'_>, HoldError> {
         check_header(&options.header)?;
-        let vias = options.via.iter().map(|via| Via::read(via));
+        let vias = options.via.iter().map(|via| ViaSpec::read(via));
         let vias = vias.collect::<Result<Vec<_>, _>>()?;
-        let claims = options.claim.iter().map(|url| Claim::read(url));
+        let claims = options.claim.iter().map(|url| ResourceClaim::read(url));
         let mut names = HashSet::new();
         if let Some(twice) = vias.iter().find(|via| !names.insert(&via.variable)) {
-            return Err(ArgumentError::ViaTwice(twice.variable.clone()).into());
+            return Err(HoldArgumentError::ViaTwice(twice.variable.clone()).into());
         }
-        let catches = options.catch.iter().map(|catch| Catch::read(catch));
+        let catches = options.catch.iter().map(|catch| CatchSpec::read(catch));
         let catches = catches
             .collect::<Result<Vec<_>, _>>()
-            .map_err(|error| Stop::failed(error.to_string()))?;
+            .map_err(|error| HoldError::failed(error.to_string()))?;
         let gates = vias.iter().map(|via| &via.gate);
         let gates = gates.chain(catches.iter().map(|catch| &catch.gate));
         for warning in gates.flat_map(|gate| &gate.warnings) {
             say!("warning: {warning}");
         }
         proxies::warn(&catches);
-        Ok(Plan {
+        Ok(HoldPlan {
             options,
             // An election has no lease of `hold` that the grace has to fit.
             lease: Lease::new(options.ttl, options.grace.filter(|_| options.identity.is_none()))
-                .map_err(Stop::failed)?,
-            skippable: skippable::ways(&options.skippable, &vias, &catches)?,
+                .map_err(HoldError::failed)?,
+            skippable: skippable::routes(&options.skippable, &vias, &catches)?,
             vias,
             claims: claims.collect::<Result<_, _>>()?,
             writing_reads: Vec::new(),
             catcher: None,
-            direct: Direct::read(&options.direct).map_err(|error| Stop::failed(error.to_string()))?,
+            direct: DirectAddresses::read(&options.direct)
+                .map_err(|error| HoldError::failed(error.to_string()))?,
             catches,
         })
     }
@@ -225,23 +226,23 @@ impl Plan<'_> {
     }
 }
 
-fn check_header(header: &str) -> Result<(), ArgumentError> {
+fn check_header(header: &str) -> Result<(), HoldArgumentError> {
     let is_header = |name: &&str| header.eq_ignore_ascii_case(name);
     if !is_field_name(header) {
-        return Err(ArgumentError::HeaderIsNoName(header.into()));
+        return Err(HoldArgumentError::HeaderIsNoName(header.into()));
     }
     if RESERVED.iter().any(is_header) {
-        return Err(ArgumentError::HeaderOfHttp(header.into()));
+        return Err(HoldArgumentError::HeaderOfHttp(header.into()));
     }
     if [NAME_FIELD, LIST_FIELD, HOLDER_FIELD].iter().any(is_header) {
-        return Err(ArgumentError::HeaderOfGate(header.into()));
+        return Err(HoldArgumentError::HeaderOfGate(header.into()));
     }
     Ok(())
 }
 
-impl Stop {
-    fn new(exit_code: u8, message: impl Into<String>) -> Stop {
-        Stop {
+impl HoldError {
+    fn new(exit_code: u8, message: impl Into<String>) -> HoldError {
+        HoldError {
             exit_code,
             message: message.into(),
             keeps_lock: false,
@@ -252,19 +253,19 @@ impl Stop {
     }
 
     /// `hold` itself failed.
-    fn failed(message: impl Into<String>) -> Stop {
-        Stop::new(FAILED, message)
+    fn failed(message: impl Into<String>) -> HoldError {
+        HoldError::new(FAILED, message)
     }
 
-    fn during(self, term: &Term) -> Stop {
-        Stop {
+    fn during(self, term: &HolderTerm) -> HoldError {
+        HoldError {
             token: term.presented().map(|presented| presented.shown().to_owned()),
             ..self
         }
     }
 
-    fn by_signal(signal: i32, when: &str) -> Stop {
-        Stop::new(exit_code_of(signal), format!("ended by a signal {when}"))
+    fn by_signal(signal: i32, when: &str) -> HoldError {
+        HoldError::new(exit_code_of(signal), format!("ended by a signal {when}"))
     }
 }
 

@@ -4,9 +4,9 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 /// What the user asks for. `cli/job/definition.rs` describes each option.
-pub(crate) struct Options {
+pub(crate) struct HoldOptions {
     /// At least one.
-    pub(crate) locks: Vec<Wanted>,
+    pub(crate) locks: Vec<LockSpec>,
     pub(crate) no_lock_name: bool,
     /// `--lease`
     pub(crate) uses_leases: bool,
@@ -22,7 +22,7 @@ pub(crate) struct Options {
     pub(crate) at_least: Option<Duration>,
     pub(crate) at_most: Option<Duration>,
     /// `--signals`
-    pub(crate) receivers: Receivers,
+    pub(crate) receivers: SignalReceivers,
     pub(crate) ttl: Duration,
     /// What the ttl of an `exec:` grows to if its command is slow.
     pub(crate) command_ttl_max: Duration,
@@ -42,7 +42,7 @@ pub(crate) struct Options {
 
 /// One lock, as the arguments name it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct LockSpec {
     /// The URL of the lock, or of the barrier.
     pub(crate) url: String,
     /// The URL stands in the arguments of the process, where other users can read it.
@@ -55,7 +55,7 @@ pub(crate) struct Wanted {
 
 /// Who gets the signals that `hold` passes on.
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Receivers {
+pub(crate) enum SignalReceivers {
     All,
     Command,
 }

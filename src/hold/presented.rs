@@ -7,14 +7,14 @@ use std::path::Path;
 
 use percent_encoding::{AsciiSet, percent_encode};
 
-use super::Options;
+use super::HoldOptions;
 use crate::base::percent;
 use crate::decide::rules::BY_LOCK;
-use crate::locks::Number;
+use crate::locks::LockToken;
 
 /// The locks that `hold` has, and who has them.
 #[derive(Debug)]
-pub(super) struct Presented {
+pub(super) struct PresentedTokens {
     token: String,
     name: Option<String>,
     list: Option<String>,
@@ -24,25 +24,25 @@ pub(super) struct Presented {
 
 /// One lock that `hold` has.
 #[derive(Clone, Debug)]
-pub(super) struct Held {
+pub(super) struct HeldLock {
     /// The name by which a gate knows the lock. Only a single lock can lack it.
     pub(super) name: Option<String>,
-    pub(super) number: Number,
+    pub(super) token: LockToken,
 }
 
-impl Presented {
-    pub(super) fn new(locks: &[Held], options: &Options) -> Presented {
+impl PresentedTokens {
+    pub(super) fn new(locks: &[HeldLock], options: &HoldOptions) -> PresentedTokens {
         let has_lock_name = options.locks.iter().any(|lock| lock.lock_name.is_some());
-        let name_of = |lock: &Held| lock.name.as_ref().map(|name| encoded(name.as_bytes()));
+        let name_of = |lock: &HeldLock| lock.name.as_ref().map(|name| encoded(name.as_bytes()));
         let (token, name, list) = match locks {
-            [one] => (one.number.to_string(), name_of(one), None),
+            [one] => (one.token.to_string(), name_of(one), None),
             several => {
-                let entry = |lock: &Held| Some(format!("{}={}", name_of(lock)?, lock.number));
+                let entry = |lock: &HeldLock| Some(format!("{}={}", name_of(lock)?, lock.token));
                 let entries: Vec<String> = several.iter().filter_map(entry).collect();
                 (BY_LOCK.to_owned(), None, Some(entries.join(",")))
             }
         };
-        Presented {
+        PresentedTokens {
             is_name_asked_for: list.is_some() || has_lock_name && name.is_some(),
             token,
             name,
@@ -52,8 +52,8 @@ impl Presented {
     }
 
     /// The lowest token of a lock that nobody has taken.
-    pub(super) fn made_up(lock: Option<&str>, program: &OsStr) -> Presented {
-        Presented {
+    pub(super) fn made_up(lock: Option<&str>, program: &OsStr) -> PresentedTokens {
+        PresentedTokens {
             token: "1".into(),
             name: lock.map(|name| encoded(name.as_bytes())),
             list: None,
@@ -112,7 +112,7 @@ impl Presented {
     }
 }
 
-/// Whether the text has the form of [`Presented::holder`].
+/// Whether the text has the form of [`PresentedTokens::holder`].
 pub(super) fn is_holder(text: &str) -> bool {
     let keys = text
         .split(',')

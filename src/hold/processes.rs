@@ -12,7 +12,7 @@ use super::system_calls::is_fatal;
 
 /// A process that runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Process {
+pub(super) struct ProcessInfo {
     pub(super) id: i32,
     pub(super) parent: i32,
     pub(super) group: i32,
@@ -30,7 +30,7 @@ static REAPER: AtomicU32 = AtomicU32::new(0);
 static LEFT_OUT: AtomicU32 = AtomicU32::new(0);
 
 /// From now on, only the processes below this reaper are listed. `None` stands for this process.
-pub(super) fn look_below(reaper: Option<u32>) {
+pub(super) fn set_reaper(reaper: Option<u32>) {
     REAPER.store(reaper.unwrap_or(0), Relaxed);
 }
 
@@ -55,12 +55,12 @@ pub(super) fn own_children() -> Vec<u32> {
 }
 
 /// All processes that still run, each after its parent.
-pub(super) fn descendants() -> Vec<Process> {
+pub(super) fn descendants() -> Vec<ProcessInfo> {
     descendants_through(|_| true)
 }
 
 /// The same without the job of an inner `hold`, which passes signals on itself.
-pub(super) fn descendants_without_inner_jobs() -> Vec<Process> {
+pub(super) fn descendants_without_inner_jobs() -> Vec<ProcessInfo> {
     let name = fs::read("/proc/self/comm").ok();
     descendants_through(|id| {
         let words = fs::read(format!("/proc/{id}/cmdline")).unwrap_or_default();
@@ -70,7 +70,7 @@ pub(super) fn descendants_without_inner_jobs() -> Vec<Process> {
 }
 
 /// Only the children of processes that pass `is_open` are listed.
-fn descendants_through(is_open: impl Fn(u32) -> bool) -> Vec<Process> {
+fn descendants_through(is_open: impl Fn(u32) -> bool) -> Vec<ProcessInfo> {
     let mut ids = Vec::new();
     let mut seen = HashSet::new();
     let mut at = 0;
@@ -88,7 +88,7 @@ fn descendants_through(is_open: impl Fn(u32) -> bool) -> Vec<Process> {
 }
 
 /// The process with this id, unless it has ended.
-pub(super) fn find(id: i32) -> Option<Process> {
+pub(super) fn find(id: i32) -> Option<ProcessInfo> {
     // The name in this file is bytes. The kernel cuts it after 15 of them, also inside a letter.
     let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
     parse(&String::from_utf8_lossy(&stat))
@@ -169,12 +169,12 @@ pub(super) fn entries(folder: &str) -> impl Iterator<Item = DirEntry> {
 
 /// Looks into the `/proc` folder of a process of the job. Root in a container lacks the right to that once the process
 /// has changed its user, but may act as that user.
-pub(super) fn inspect<T>(id: i32, mut look: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+pub(super) fn inspect<T>(id: i32, mut read: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     static MAY_ACT: LazyLock<bool> = LazyLock::new(|| {
         let mut calls = [libc::SYS_setfsuid, libc::SYS_setfsgid].into_iter();
         calls.all(|call| matches!(is_fatal(call), Ok(false)))
     });
-    match look() {
+    match read() {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied && *MAY_ACT => {}
         seen => return seen,
     }
@@ -187,14 +187,14 @@ pub(super) fn inspect<T>(id: i32, mut look: impl FnMut() -> io::Result<T>) -> io
     };
     let owner = fs::metadata(format!("/proc/{id}"))?;
     let own = act_as((owner.uid(), owner.gid()));
-    let seen = look();
+    let seen = read();
     act_as(own);
     seen
 }
 
 /// Reads `ID (NAME) STATE PARENT GROUP SESSION …`. The name may contain spaces and brackets. `None` if the
 /// process has ended.
-fn parse(stat: &str) -> Option<Process> {
+fn parse(stat: &str) -> Option<ProcessInfo> {
     let id = stat.split(' ').next()?.parse().ok()?;
     let mut words = stat.rsplit_once(") ")?.1.split(' ');
     let state = words.next()?;
@@ -207,7 +207,7 @@ fn parse(stat: &str) -> Option<Process> {
         return None;
     }
     let mut numbers = words.map_while(|word| word.parse().ok());
-    Some(Process {
+    Some(ProcessInfo {
         id,
         parent: numbers.next()?,
         group: numbers.next()?,
@@ -218,11 +218,11 @@ fn parse(stat: &str) -> Option<Process> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Process, parse};
+    use super::{ProcessInfo, parse};
 
     #[test]
     fn a_process_is_read_whatever_its_name_is() {
-        let process = Process {
+        let process = ProcessInfo {
             id: 7,
             parent: 1,
             group: 5,

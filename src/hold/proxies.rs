@@ -3,16 +3,16 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
-use super::catch::Catch;
+use super::catch::CatchSpec;
 use super::say::say;
-use super::via::Via;
-use crate::base::addresses::{Addresses, Hosts};
+use super::via::ViaSpec;
+use crate::base::addresses::{AddressSet, HostSet};
 use crate::endpoint::{variable, variable_os};
 
 /// The variables that keep requests for the local ports away from a proxy. Clients read one of the two, or both.
-pub(super) fn exemptions(vias: &[Via]) -> Vec<(&'static str, OsString)> {
+pub(super) fn exemptions(vias: &[ViaSpec]) -> Vec<(&'static str, OsString)> {
     // With `--via http_proxy=URL`, the local port is the proxy, and must get the requests for a gate on this machine.
-    let is_proxy = |via: &Via| via.variable.to_ascii_lowercase().ends_with("_proxy");
+    let is_proxy = |via: &ViaSpec| via.variable.to_ascii_lowercase().ends_with("_proxy");
     if vias.is_empty() || vias.iter().any(is_proxy) || proxy().is_none() {
         return Vec::new();
     }
@@ -26,7 +26,7 @@ pub(super) fn exemptions(vias: &[Via]) -> Vec<(&'static str, OsString)> {
 }
 
 /// Warns of each `--catch` whose traffic a proxy could take.
-pub(super) fn warn(catches: &[Catch]) {
+pub(super) fn warn(catches: &[CatchSpec]) {
     let for_java = |name: &&str| variable(name).is_some_and(|options| options.contains("roxyHost="));
     for catch in catches {
         let (name, list) = match (proxy(), JAVA_OPTIONS.into_iter().find(for_java)) {
@@ -53,11 +53,13 @@ fn exempt_by(name: &str) -> Vec<u8> {
 }
 
 /// Only entries count that all usual clients understand: no networks, and no ports.
-fn is_exempt(addresses: &Addresses) -> bool {
+fn is_exempt(addresses: &AddressSet) -> bool {
     let covers = |entry: &str| match &addresses.hosts {
-        Hosts::Ip(ip) => entry.parse() == Ok(*ip),
-        Hosts::Name(name) => name == entry || name.ends_with(&format!(".{}", entry.trim_start_matches('.'))),
-        Hosts::Network(_) | Hosts::Any => false,
+        HostSet::Ip(ip) => entry.parse() == Ok(*ip),
+        HostSet::Name(name) => {
+            name == entry || name.ends_with(&format!(".{}", entry.trim_start_matches('.')))
+        }
+        HostSet::Network(_) | HostSet::Any => false,
     };
     let lists = EXEMPTIONS.map(|name| String::from_utf8_lossy(&exempt_by(name)).to_ascii_lowercase());
     lists

@@ -6,22 +6,22 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::holding::Holding;
+use super::held_locks::HeldLocks;
 use super::say::say;
-use super::signals::Signals;
-use super::{RETRY, Stop};
+use super::signals::SignalStream;
+use super::{HoldError, RETRY};
 use crate::base::clock::boot_now;
-use crate::locks::{Recorder, RunsError, Trouble};
+use crate::locks::{LockError, RunRecorder, RunsError};
 
 /// One recorder for each lock, unless its service keeps no record for this user.
-pub(super) struct Recording(Vec<Option<Recorder>>);
+pub(super) struct RunRecording(Vec<Option<RunRecorder>>);
 
-impl Recording {
-    pub(super) async fn begin(holding: &mut Holding) -> Recording {
-        let recorders = holding.held.iter().map(|held| Recorder::new(held.number));
-        let mut recording = Recording(recorders.collect());
-        let left = time_left(holding);
-        let _the_end_tries_again = recording.record(holding, None, RECORD_MAX.min(left / 3)).await;
+impl RunRecording {
+    pub(super) async fn begin(locks: &mut HeldLocks) -> RunRecording {
+        let recorders = locks.held.iter().map(|held| RunRecorder::new(held.token));
+        let mut recording = RunRecording(recorders.collect());
+        let left = time_left(locks);
+        let _the_end_tries_again = recording.record(locks, None, RECORD_MAX.min(left / 3)).await;
         recording
     }
 
@@ -29,23 +29,27 @@ impl Recording {
     /// Returns `Break` if a signal has ended the retries.
     pub(super) async fn end(
         mut self,
-        holding: &mut Holding,
-        outcome: &Result<u8, Stop>,
-        signals: &mut Signals,
+        locks: &mut HeldLocks,
+        outcome: &Result<u8, HoldError>,
+        signals: &mut SignalStream,
     ) -> ControlFlow<()> {
-        let exit_code = Some(outcome.as_ref().map_or_else(|stop| stop.exit_code, |code| *code));
-        if outcome.as_ref().is_err_and(|stop| stop.lost.is_some()) {
-            let _said_with_the_loss = self.record(holding, exit_code, AFTER_LOSS_MAX).await;
+        let exit_code = Some(
+            outcome
+                .as_ref()
+                .map_or_else(|error| error.exit_code, |code| *code),
+        );
+        if outcome.as_ref().is_err_and(|error| error.lost.is_some()) {
+            let _said_with_the_loss = self.record(locks, exit_code, AFTER_LOSS_MAX).await;
             return ControlFlow::Continue(());
         }
-        let deadline = Instant::now() + (time_left(holding) / 2).clamp(RECORD_MAX, END_MAX);
+        let deadline = Instant::now() + (time_left(locks) / 2).clamp(RECORD_MAX, END_MAX);
         let trying = async {
             // The first try may meet a dead connection. A later one needs time for a login.
             let mut limit = RECORD_MAX;
             loop {
-                match self.record(holding, exit_code, limit).await.pop()? {
-                    Trouble::Away(_) if Instant::now() + RETRY < deadline => sleep(RETRY / 4).await,
-                    trouble => return Some(trouble.to_string()),
+                match self.record(locks, exit_code, limit).await.pop()? {
+                    LockError::Away(_) if Instant::now() + RETRY < deadline => sleep(RETRY / 4).await,
+                    error => return Some(error.to_string()),
                 }
                 limit = deadline.duration_since(Instant::now());
             }
@@ -53,7 +57,7 @@ impl Recording {
         let interrupted = async {
             // A signal ends only the retries, and not the first try.
             sleep(RECORD_MAX).await;
-            signals.ending().await
+            signals.next_terminating().await
         };
         let (failure, flow) = tokio::select! {
             failure = trying => (failure, ControlFlow::Continue(())),
@@ -67,24 +71,24 @@ impl Recording {
 
     async fn record(
         &mut self,
-        holding: &mut Holding,
+        locks: &mut HeldLocks,
         exit_code: Option<u8>,
         limit: Duration,
-    ) -> Vec<Trouble> {
+    ) -> Vec<LockError> {
         let writes = self
             .0
             .iter_mut()
-            .zip(&mut holding.locks)
-            .map(|(recorder, chosen)| async move {
-                match timeout(limit, recorder.as_mut()?.record(&mut *chosen.lock, exit_code)).await {
+            .zip(&mut locks.locks)
+            .map(|(recorder, prepared)| async move {
+                match timeout(limit, recorder.as_mut()?.record(&mut *prepared.lock, exit_code)).await {
                     Ok(Ok(())) => None,
                     // A user who has the rights for the lock alone must not get a mail from cron for each run.
                     Ok(Err(RunsError::NotKept | RunsError::Denied(_))) => {
                         *recorder = None;
                         None
                     }
-                    Ok(Err(RunsError::Trouble(trouble))) => Some(trouble),
-                    Err(_late) => Some(Trouble::Away(format!("no answer within {limit:.0?}"))),
+                    Ok(Err(RunsError::Service(error))) => Some(error),
+                    Err(_late) => Some(LockError::Away(format!("no answer within {limit:.0?}"))),
                 }
             });
         join_all(writes).await.into_iter().flatten().collect()
@@ -92,8 +96,8 @@ impl Recording {
 }
 
 /// No lock is renewed during a record.
-fn time_left(holding: &Holding) -> Duration {
-    let ends = holding.leases.iter().map(|lease| lease.get().end_at());
+fn time_left(locks: &HeldLocks) -> Duration {
+    let ends = locks.leases.iter().map(|lease| lease.get().end_at());
     ends.min().unwrap_or_default().since(boot_now())
 }
 

@@ -6,49 +6,55 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::holding::Holding;
-use super::job::{Job, Rest, TimeLimit};
-use super::judging::judge;
-use super::keeping::Renewals;
-use super::presented::Presented;
-use super::recording::Recording;
+use super::exit_code::judge;
+use super::held_locks::HeldLocks;
+use super::job::{LeftoverPolicy, RunningJob, TimeLimit};
+use super::presented::PresentedTokens;
+use super::recording::RunRecording;
+use super::renewal::LockRenewals;
 use super::say::say;
-use super::signals::{Signal, Signals};
-use super::term::Term;
-use super::via::Ports;
-use super::{LOST, Plan, Stop, TIMED_OUT, proxies, strict};
+use super::signals::{JobSignal, SignalStream};
+use super::term::HolderTerm;
+use super::via::LocalPorts;
+use super::{HoldError, HoldPlan, LOST, TIMED_OUT, proxies, strict};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 
 /// Takes all locks, runs the command, and releases them.
-pub(super) async fn run_under_locks(plan: &Plan<'_>, signals: &mut Signals) -> Result<u8, Stop> {
+pub(super) async fn run_under_locks(
+    plan: &HoldPlan<'_>,
+    signals: &mut SignalStream,
+) -> Result<u8, HoldError> {
     let options = plan.options;
-    let mut holding = Holding::take(plan, signals).await?;
+    let mut locks = HeldLocks::acquire(plan, signals).await?;
     if options.skips_if_busy && options.at_most.is_none() {
         say!("warning: if this job hangs, all later runs are skipped without a word; give it --at-most");
     }
-    let recording = Recording::begin(&mut holding).await;
-    let (renewals, held) = holding.renewals();
-    let term = Arc::new(Term::of(Presented::new(held, options), &options.command[0]));
+    let recording = RunRecording::begin(&mut locks).await;
+    let (renewals, held) = locks.renewals();
+    let term = Arc::new(HolderTerm::of(
+        PresentedTokens::new(held, options),
+        &options.command[0],
+    ));
     let mut kept_until = None;
     let outcome = run_in_term(renewals, &term, plan, signals, &mut kept_until).await;
-    let outcome = outcome.map_err(|stop| stop.during(&term));
-    let flow = recording.end(&mut holding, &outcome, signals).await;
+    let outcome = outcome.map_err(|error| error.during(&term));
+    let flow = recording.end(&mut locks, &outcome, signals).await;
     if let Some(end) = kept_until.filter(|_| flow.is_continue()) {
-        holding.renewals().0.keep_until(end, signals).await;
+        locks.renewals().0.renew_until(end, signals).await;
     }
-    holding.release(outcome, options, signals).await
+    locks.release(outcome, options, signals).await
 }
 
 /// Makes the claims and runs the command, and renews the locks meanwhile. When it returns, the ports are
 /// closed and the command has ended. `kept_until` gets the end of `--at-least`, if that counts for this run.
 async fn run_in_term(
-    mut renewals: Renewals<'_>,
-    term: &Arc<Term>,
-    plan: &Plan<'_>,
-    signals: &mut Signals,
+    mut renewals: LockRenewals<'_>,
+    term: &Arc<HolderTerm>,
+    plan: &HoldPlan<'_>,
+    signals: &mut SignalStream,
     kept_until: &mut Option<Moment>,
-) -> Result<u8, Stop> {
+) -> Result<u8, HoldError> {
     let mut ports = open_ports(plan, term)?;
     let mut job = None;
     let began = boot_now();
@@ -57,8 +63,8 @@ async fn run_in_term(
         lost = renewals.loss() => lost,
         outcome = run_command(plan, term, &mut ports, signals, &mut job) => {
             ports.close().await;
-            let has_ended = outcome.as_ref().err().is_none_or(|stop| stop.exit_code == TIMED_OUT);
-            let has_run = has_ended && !job.as_ref().is_some_and(Job::was_asked_to_end);
+            let has_ended = outcome.as_ref().err().is_none_or(|error| error.exit_code == TIMED_OUT);
+            let has_run = has_ended && !job.as_ref().is_some_and(RunningJob::was_asked_to_end);
             *kept_until = plan.options.at_least.filter(|_| has_run).map(|at_least| began.plus(at_least));
             return renewals.during(judge(outcome, &ports, plan)).await;
         }
@@ -70,18 +76,18 @@ async fn run_in_term(
     if let Some(job) = &mut job {
         job.end(lost.kill_at.since(boot_now())).await;
     }
-    Err(Stop {
+    Err(HoldError {
         lost: Some(lost.index),
-        ..Stop::new(LOST, format!("the command does not run any more, because {lost}"))
+        ..HoldError::new(LOST, format!("the command does not run any more, because {lost}"))
     })
 }
 
-pub(super) fn open_ports(plan: &Plan<'_>, term: &Arc<Term>) -> Result<Ports, Stop> {
+pub(super) fn open_ports(plan: &HoldPlan<'_>, term: &Arc<HolderTerm>) -> Result<LocalPorts, HoldError> {
     let catches = plan
         .catches
         .iter()
         .map(|catch| (catch.label(), catch.gate.clone()));
-    Ports::open(
+    LocalPorts::open(
         &plan.vias,
         catches.collect(),
         term,
@@ -89,29 +95,29 @@ pub(super) fn open_ports(plan: &Plan<'_>, term: &Arc<Term>) -> Result<Ports, Sto
         plan.strictness(),
     )
     .inspect(|ports| ports.expect_writes(&plan.writing_reads))
-    .map_err(|error| Stop::failed(format!("no local port can be opened: {error}")))
+    .map_err(|error| HoldError::failed(format!("no local port can be opened: {error}")))
 }
 
 /// Makes the claims and runs the command. Returns the command's exit code when the whole job has ended and
 /// the gate has got all its writes. `running` gets the job, so that the caller can end it if the lock is
 /// lost.
 pub(super) async fn run_command(
-    plan: &Plan<'_>,
-    term: &Term,
-    ports: &mut Ports,
-    signals: &mut Signals,
-    running: &mut Option<Job>,
-) -> Result<u8, Stop> {
+    plan: &HoldPlan<'_>,
+    term: &HolderTerm,
+    ports: &mut LocalPorts,
+    signals: &mut SignalStream,
+    running: &mut Option<RunningJob>,
+) -> Result<u8, HoldError> {
     for claim in &plan.claims {
         tokio::select! {
             claimed = claim.make(term, plan.options) => claimed?,
-            signal = signals.ending() => return Err(Stop::by_signal(signal, "before the command was started")),
+            signal = signals.next_terminating() => return Err(HoldError::by_signal(signal, "before the command was started")),
         }
     }
     if plan.gates().next().is_none() && !plan.options.no_via {
         say!(
             "warning: {}. If it sends its token by itself or needs none, add --no-via",
-            strict::NO_WAY
+            strict::NO_ROUTE
         );
     }
     let of_ports = ports.variables().into_iter();
@@ -129,7 +135,7 @@ pub(super) async fn run_command(
     let limit = options
         .at_most
         .map(|at_most| TimeLimit::new(at_most, plan.grace(), boot_now()));
-    let job = running.insert(Job::start(
+    let job = running.insert(RunningJob::start(
         &options.command,
         variables,
         options.receivers,
@@ -139,16 +145,16 @@ pub(super) async fn run_command(
     if job.shares_group() {
         signals.watch_group();
     }
-    let rest = match options.identity {
-        Some(_) => Rest::FailsToo,
-        None => Rest::KeepsLock,
+    let leftovers = match options.identity {
+        Some(_) => LeftoverPolicy::FailsToo,
+        None => LeftoverPolicy::KeepsLock,
     };
     let code = loop {
         tokio::select! {
             // Ctrl-C may have ended the command already, and its workers still need the signal.
             biased;
             signal = signals.next() => pass_on(signal, job).await,
-            code = job.wait(rest) => break code,
+            code = job.wait(leftovers) => break code,
         }
     };
     if let Some(daemon) = plan.catcher.as_ref().and_then(|_| job.daemon()) {
@@ -158,19 +164,19 @@ pub(super) async fn run_command(
     }
     tokio::select! {
         () = ports.finish() => job.outcome(code),
-        signal = signals.ending() => Err(Stop {
+        signal = signals.next_terminating() => Err(HoldError {
             keeps_lock: true,
-            ..Stop::by_signal(signal, "before the gate had got all writes; the lock ends with its ttl")
+            ..HoldError::by_signal(signal, "before the gate had got all writes; the lock ends with its ttl")
         }),
     }
 }
 
-async fn pass_on(signal: Signal, job: &mut Job) {
+async fn pass_on(signal: JobSignal, job: &mut RunningJob) {
     if !job.is_stopped_by(signal) {
         return job.signal(signal);
     }
     job.pause(signal);
     // If the lease has run out meanwhile, its keeper notices that during this sleep, and the job never goes on.
     sleep(Duration::from_millis(10)).await;
-    Job::resume();
+    RunningJob::resume();
 }

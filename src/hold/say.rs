@@ -9,27 +9,27 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::Wanted;
-use crate::base::url::Redactor;
+use super::LockSpec;
+use crate::base::url::UrlRedactor;
 use crate::clients::warnings;
 
-enum Line {
+enum WriterMessage {
     Text(String),
     /// The thread answers when it has written all lines before this one.
     End(Sender<()>),
 }
 
-static HIDDEN: OnceLock<Vec<Redactor>> = OnceLock::new();
+static REDACTORS: OnceLock<Vec<UrlRedactor>> = OnceLock::new();
 /// The messages of a run that may yet be skipped.
 static DEFERRED: Mutex<Option<Vec<String>>> = Mutex::new(None);
-static LINES: LazyLock<SyncSender<Line>> = LazyLock::new(|| {
+static LINES: LazyLock<SyncSender<WriterMessage>> = LazyLock::new(|| {
     let (lines, to_write) = sync_channel(LINES_MAX);
     // If the system gives no thread, the messages are lost.
     let _thread = thread::Builder::new().spawn(move || {
         for line in to_write {
             match line {
-                Line::Text(text) => drop(std::io::stderr().write_all(text.as_bytes())),
-                Line::End(written) => drop(written.send(())),
+                WriterMessage::Text(text) => drop(std::io::stderr().write_all(text.as_bytes())),
+                WriterMessage::End(written) => drop(written.send(())),
             }
         }
     });
@@ -44,14 +44,14 @@ macro_rules! say {
 pub(super) use say;
 
 /// From now on, the warnings of the locks are shown, and no message shows what may be a password in their URLs.
-pub(super) fn begin(locks: &[Wanted]) {
+pub(super) fn begin(locks: &[LockSpec]) {
     warnings::show_with(|text| say!("warning: {text}"));
     begin_quietly(locks);
 }
 
 /// The same without the warnings.
-pub(super) fn begin_quietly(locks: &[Wanted]) {
-    HIDDEN.get_or_init(|| locks.iter().map(|lock| Redactor::of(&lock.url)).collect());
+pub(super) fn begin_quietly(locks: &[LockSpec]) {
+    REDACTORS.get_or_init(|| locks.iter().map(|lock| UrlRedactor::of(&lock.url)).collect());
 }
 
 /// Keeps the next messages back. A run that is skipped prints nothing, not even a warning.
@@ -68,9 +68,9 @@ pub(super) fn discard() {
     *DEFERRED.lock() = None;
 }
 
-pub(super) fn hidden(text: String) -> String {
-    let all = HIDDEN.get().into_iter().flatten();
-    all.fold(text, |text, words| words.hidden_in(&text))
+pub(super) fn redacted(text: String) -> String {
+    let all = REDACTORS.get().into_iter().flatten();
+    all.fold(text, |text, words| words.redact(&text))
 }
 
 pub(super) fn write(text: &str) {
@@ -78,15 +78,15 @@ pub(super) fn write(text: &str) {
         deferred.truncate(LINES_MAX - 1);
         return deferred.push(text.to_owned());
     }
-    let text = hidden(text.to_owned());
-    let _dropped = LINES.try_send(Line::Text(format!("fencegate hold: {text}\n")));
+    let text = redacted(text.to_owned());
+    let _dropped = LINES.try_send(WriterMessage::Text(format!("fencegate hold: {text}\n")));
 }
 
 /// Waits a moment until the last lines are written.
 pub(super) fn finish() {
     stop_deferring();
     let (written, all_written) = channel();
-    if LINES.try_send(Line::End(written)).is_ok() {
+    if LINES.try_send(WriterMessage::End(written)).is_ok() {
         let _late = all_written.recv_timeout(LAST_LINES_MAX);
     }
 }

@@ -15,20 +15,20 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::time::sleep;
 
-use self::witness::Witness;
+use self::witness::GroupSignalWitness;
 
 /// Receives the signals.
-pub(super) struct Signals {
+pub(super) struct SignalStream {
     file: AsyncFd<File>,
     /// The last request to end, and when it came.
     last: Option<(i32, Instant)>,
-    witness: Option<Witness>,
+    witness: Option<GroupSignalWitness>,
     was_group_interrupted: bool,
 }
 
 /// A signal that has come.
 #[derive(Clone, Copy)]
-pub(super) struct Signal {
+pub(super) struct JobSignal {
     pub(super) number: i32,
     /// It went to the whole process group of `hold`. Without a terminal, `hold` needn't know that, and says false.
     pub(super) has_reached_group: bool,
@@ -36,9 +36,9 @@ pub(super) struct Signal {
     pub(super) is_ignored: bool,
 }
 
-impl Signals {
+impl SignalStream {
     /// Must be called while the process has one thread. Later threads inherit which signals are blocked.
-    pub(super) fn new() -> io::Result<Signals> {
+    pub(super) fn new() -> io::Result<SignalStream> {
         let set = set_of(all_numbers().filter(|number| !NOT_PASSED_ON.contains(number)));
         // SAFETY: the set lives through the calls, and nothing else owns the new descriptor.
         let file = unsafe {
@@ -52,7 +52,7 @@ impl Signals {
         };
         // SAFETY: the file owns its descriptor, and is never replaced.
         let file = unsafe { AsyncFd::register_with_interest(file, Interest::READABLE) }?;
-        Ok(Signals {
+        Ok(SignalStream {
             file,
             last: None,
             witness: None,
@@ -60,9 +60,9 @@ impl Signals {
         })
     }
 
-    /// From now on, [`Signal::has_reached_group`] is also known for signals that no key has sent.
+    /// From now on, [`JobSignal::has_reached_group`] is also known for signals that no key has sent.
     pub(super) fn watch_group(&mut self) {
-        self.witness = Some(Witness::start());
+        self.witness = Some(GroupSignalWitness::start());
     }
 
     /// Whether the caller of `hold` has got an INT too, as after Ctrl-C.
@@ -71,7 +71,7 @@ impl Signals {
     }
 
     /// Waits for a signal.
-    pub(super) async fn next(&mut self) -> Signal {
+    pub(super) async fn next(&mut self) -> JobSignal {
         loop {
             let Some(signal) = self.read().await else {
                 continue;
@@ -79,9 +79,9 @@ impl Signals {
             self.was_group_interrupted |=
                 signal.number == libc::SIGINT && signal.has_reached_group && !signal.is_ignored;
             // `timeout` sends its signal twice: to this process, and to its group.
-            let is_echo =
-                |(number, at): (i32, Instant)| number == signal.number && at.elapsed() < ECHO_WITHIN;
-            if !self.last.is_some_and(is_echo) {
+            let is_duplicate =
+                |(number, at): (i32, Instant)| number == signal.number && at.elapsed() < DUPLICATE_WINDOW;
+            if !self.last.is_some_and(is_duplicate) {
                 self.last = signal.asks_to_end().then(|| (signal.number, Instant::now()));
                 return signal;
             }
@@ -89,7 +89,7 @@ impl Signals {
     }
 
     /// `None` if no signal has come yet, or only the PIPE or XFSZ of a failed write of this process.
-    async fn read(&mut self) -> Option<Signal> {
+    async fn read(&mut self) -> Option<JobSignal> {
         let mut info = [0; size_of::<libc::signalfd_siginfo>()];
         let reading = self
             .file
@@ -115,7 +115,7 @@ impl Signals {
             .witness
             .as_mut()
             .is_some_and(|witness| witness.has_got(number));
-        Some(Signal {
+        Some(JobSignal {
             number,
             has_reached_group: is_witnessed || is_from_kernel && is_of_terminal,
             is_ignored: inherited::is_ignored(number),
@@ -123,21 +123,21 @@ impl Signals {
     }
 
     /// While no job runs: waits for a signal that ends a process, and returns its number.
-    pub(super) async fn ending(&mut self) -> i32 {
+    pub(super) async fn next_terminating(&mut self) -> i32 {
         loop {
             match self.next().await {
-                signal if signal.stops() => obey(signal.number, || {}),
-                signal if signal.may_end() => return signal.number,
+                signal if signal.stops() => raise_with_default_action(signal.number, || {}),
+                signal if signal.may_terminate() => return signal.number,
                 _ => {}
             }
         }
     }
 }
 
-impl Signal {
+impl JobSignal {
     /// A signal that `hold` sends of its own accord.
-    pub(super) fn own(number: i32) -> Signal {
-        Signal {
+    pub(super) fn own(number: i32) -> JobSignal {
+        JobSignal {
             number,
             has_reached_group: false,
             is_ignored: false,
@@ -150,17 +150,17 @@ impl Signal {
     }
 
     /// Whether it ends a process that has no handler.
-    pub(super) fn may_end(self) -> bool {
+    pub(super) fn may_terminate(self) -> bool {
         !self.is_ignored && !self.stops() && self.number != libc::SIGWINCH
     }
 
     /// Whether it is one of the usual requests to end.
     pub(super) fn asks_to_end(self) -> bool {
-        self.tells_to_stop() || self.is_one_of(&[libc::SIGQUIT, libc::SIGHUP])
+        self.is_term_or_int() || self.is_one_of(&[libc::SIGQUIT, libc::SIGHUP])
     }
 
     /// Whether even a service takes it for a request to end.
-    pub(super) fn tells_to_stop(self) -> bool {
+    pub(super) fn is_term_or_int(self) -> bool {
         self.is_one_of(&[libc::SIGTERM, libc::SIGINT])
     }
 
@@ -171,7 +171,7 @@ impl Signal {
 
 /// Calls `prepare`, and then lets the signal have its usual effect on this process. A CONT that comes
 /// meanwhile cancels a signal that stops.
-pub(super) fn obey(number: i32, prepare: impl FnOnce()) {
+pub(super) fn raise_with_default_action(number: i32, prepare: impl FnOnce()) {
     let set = set_of([number]);
     // SAFETY: the set lives through the calls.
     unsafe {
@@ -204,7 +204,7 @@ fn set_of(numbers: impl IntoIterator<Item = i32>) -> libc::sigset_t {
     }
 }
 
-const ECHO_WITHIN: Duration = Duration::from_millis(100);
+const DUPLICATE_WINDOW: Duration = Duration::from_millis(100);
 const STRAY_AFTER: Duration = Duration::from_millis(500);
 const STOPS: [i32; 3] = [libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU];
 /// These are about `hold` itself, and neither end nor stop it.

@@ -5,59 +5,59 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use super::choice::{self, Chosen};
 use super::last_line::may_be_secret;
+use super::prepared_locks::{self, PreparedLock};
 use super::printable::printable;
-use super::{Options, Stop, say};
+use super::{HoldError, HoldOptions, say};
 use crate::base::time::rfc3339;
-use crate::locks::{Holder, Start, Status, Trouble};
+use crate::locks::{HolderSince, LockError, LockHolder, LockStatus};
 
 /// One lock of the job.
-pub(crate) struct Report {
+pub(crate) struct LockStatusReport {
     /// `None` if it may be a part of a password.
     pub(crate) name: Option<String>,
-    pub(crate) status: Result<Status, Stop>,
+    pub(crate) status: Result<LockStatus, HoldError>,
 }
 
 /// Fails if the options are wrong.
-pub(crate) async fn read_status(options: &Options) -> Result<Vec<Report>, Stop> {
+pub(crate) async fn read_status(options: &HoldOptions) -> Result<Vec<LockStatusReport>, HoldError> {
     say::begin_quietly(&options.locks);
     if options.identity.is_some() || options.parties.is_some() {
-        return Err(Stop::failed(
+        return Err(HoldError::failed(
             "status shows locks, and neither a barrier nor an election; name one with --lock",
         ));
     }
-    let (mut locks, _only_for_holders) = choice::open(options)?;
-    if locks.iter().any(Chosen::is_command) {
-        return Err(Stop::failed(
+    let (mut locks, _only_for_holders) = prepared_locks::open(options)?;
+    if locks.iter().any(PreparedLock::is_command) {
+        return Err(HoldError::failed(
             "an exec: command tells only whether this machine leads; ask its cluster who does",
         ));
     }
-    let reports = locks.iter_mut().map(async |chosen| {
-        let status = timeout(READ_MAX, Status::read(&mut *chosen.lock)).await;
+    let reports = locks.iter_mut().map(async |prepared| {
+        let status = timeout(READ_MAX, LockStatus::read(&mut *prepared.lock)).await;
         let status =
-            status.unwrap_or_else(|_late| Err(Trouble::Away(format!("no answer within {READ_MAX:?}"))));
-        Report {
-            name: chosen
-                .wanted
-                .name_for_people(options)
+            status.unwrap_or_else(|_late| Err(LockError::Away(format!("no answer within {READ_MAX:?}"))));
+        LockStatusReport {
+            name: prepared
+                .spec
+                .display_name(options)
                 .filter(|name| !may_be_secret(name)),
             status: status
-                .map_err(|trouble| Stop::failed(format!("{} can't be read: {trouble}", chosen.shown))),
+                .map_err(|error| HoldError::failed(format!("{} can't be read: {error}", prepared.shown))),
         }
     });
     Ok(join_all(reports).await)
 }
 
 /// What is known of a holder, without its token. `None` if that is nothing.
-pub(crate) fn holder_text(holder: &Holder) -> Option<String> {
+pub(crate) fn holder_text(holder: &LockHolder) -> Option<String> {
     let process = holder.process.as_ref().map(ToString::to_string);
     let who = process
         .or_else(|| holder.label.clone())
         .map(|who| printable(&who));
     let start = holder.start.map(|start| match start {
-        Start::Took(ms) => format!("since {}", rfc3339(ms)),
-        Start::Asked(ms) => format!("asked for it at {}", rfc3339(ms)),
+        HolderSince::Acquired(ms) => format!("since {}", rfc3339(ms)),
+        HolderSince::Enqueued(ms) => format!("asked for it at {}", rfc3339(ms)),
     });
     let doubt = holder.seems_abandoned.then(|| "seems to have failed".to_owned());
     let parts: Vec<String> = [who, start, doubt].into_iter().flatten().collect();

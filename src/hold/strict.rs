@@ -2,14 +2,14 @@
 //! the rest (`verdict/`).
 
 use super::printable::printable;
-use super::verdict::{Gap, Review};
-use super::via::{NoReport, Question};
-use super::{Plan, Stop};
-use crate::endpoint::{Endpoint, Protocol};
+use super::verdict::{JobReview, ProtectionGap};
+use super::via::{ReportQuery, ReportQueryError};
+use super::{HoldError, HoldPlan};
+use crate::endpoint::{Endpoint, UrlProtocol};
 use crate::report::WritingRead;
 
 /// What the hosts of a URL say about the job's protection. The texts are for the user.
-enum Finding {
+enum ProtectionStatus {
     Protected(Vec<WritingRead>),
     /// One host can't protect the job.
     Unprotected(String),
@@ -18,16 +18,19 @@ enum Finding {
 }
 
 /// Fails if the job is known to be unprotected. Returns where reads may write, with the index of each way.
-pub(super) async fn before_job(plan: &Plan<'_>) -> Result<Vec<(usize, WritingRead)>, Stop> {
-    let stop = |why: &str| Stop::failed(format!("the command was not started, because of --strict: {why}"));
+pub(super) async fn before_job(plan: &HoldPlan<'_>) -> Result<Vec<(usize, WritingRead)>, HoldError> {
+    let stop =
+        |why: &str| HoldError::failed(format!("the command was not started, because of --strict: {why}"));
     if plan.options.strict && plan.gates().next().is_none() {
-        return Err(stop(NO_WAY));
+        return Err(stop(NO_ROUTE));
     }
     let mut writing_reads = Vec::new();
-    for (way, (label, gate)) in plan.gates().enumerate().filter(|_| plan.options.strict) {
-        match ask(gate).await {
-            Finding::Protected(reads) => writing_reads.extend(reads.into_iter().map(|read| (way, read))),
-            Finding::Unprotected(why) | Finding::Unknown(why) => {
+    for (route, (label, gate)) in plan.gates().enumerate().filter(|_| plan.options.strict) {
+        match query_protection(gate).await {
+            ProtectionStatus::Protected(reads) => {
+                writing_reads.extend(reads.into_iter().map(|read| (route, read)))
+            }
+            ProtectionStatus::Unprotected(why) | ProtectionStatus::Unknown(why) => {
                 return Err(stop(&format!("at {label}, {why}")));
             }
         }
@@ -36,34 +39,33 @@ pub(super) async fn before_job(plan: &Plan<'_>) -> Result<Vec<(usize, WritingRea
 }
 
 /// A session learns only at its start that it is fenced, and a reload may have changed that.
-pub(super) async fn after_job(review: &mut Review, plan: &Plan<'_>) {
-    for (way, (_, gate)) in plan.gates().enumerate() {
-        if !matches!(gate.protocol, Protocol::Http | Protocol::Redis)
-            && let Finding::Unprotected(why) = ask(gate).await
+pub(super) async fn after_job(review: &mut JobReview, plan: &HoldPlan<'_>) {
+    for (route, (_, gate)) in plan.gates().enumerate() {
+        if !matches!(gate.protocol, UrlProtocol::Http | UrlProtocol::Redis)
+            && let ProtectionStatus::Unprotected(why) = query_protection(gate).await
         {
-            return review.note_gap(way, Gap::Reported(why));
+            return review.record_gap(route, ProtectionGap::Reported(why));
         }
     }
 }
 
-async fn ask(gate: &Endpoint) -> Finding {
+async fn query_protection(gate: &Endpoint) -> ProtectionStatus {
     let login = gate.login();
     // A path or a key is known only when the job writes it.
     let (name, is_exact) = match gate.protocol {
-        Protocol::Http => (format!("/{}", gate.resource()), false),
-        Protocol::Redis => ("key".into(), false),
-        Protocol::Postgres | Protocol::Mysql => (
-            login.place.clone(),
-            login.user.is_some() && !login.place.is_empty(),
-        ),
-        Protocol::Tcp => (String::new(), true),
+        UrlProtocol::Http => (format!("/{}", gate.resource()), false),
+        UrlProtocol::Redis => ("key".into(), false),
+        UrlProtocol::Postgres | UrlProtocol::Mysql => {
+            (login.path.clone(), login.user.is_some() && !login.path.is_empty())
+        }
+        UrlProtocol::Tcp => (String::new(), true),
     };
-    let question = Question::about(&name);
+    let query = ReportQuery::about(&name);
     let hosts = gate.for_each_host();
     let mut unavailable = Vec::new();
     let mut writing_reads = Vec::new();
-    for answer in question.ask_all(&hosts).await {
-        let why = match answer {
+    for response in query.send_to_all(&hosts).await {
+        let why = match response {
             Ok(report) if is_exact && let Some(why) = report.fencing.gap() => {
                 let nearest = report.nearest.map(|rule| format!(". {}", printable(&rule)));
                 format!(
@@ -81,19 +83,19 @@ async fn ask(gate: &Endpoint) -> Finding {
                 writing_reads.extend(report.writing_reads);
                 continue;
             }
-            Err(why @ (NoReport::Refused(_) | NoReport::Unreachable { .. })) => {
+            Err(why @ (ReportQueryError::Refused(_) | ReportQueryError::Unreachable { .. })) => {
                 unavailable.push(printable(&why.to_string()));
                 continue;
             }
             Err(no_gate) => no_gate.to_string(),
         };
-        return Finding::Unprotected(why);
+        return ProtectionStatus::Unprotected(why);
     }
     match unavailable.len() == hosts.len() {
-        true => Finding::Unknown(unavailable.join("; ")),
-        false => Finding::Protected(writing_reads),
+        true => ProtectionStatus::Unknown(unavailable.join("; ")),
+        false => ProtectionStatus::Protected(writing_reads),
     }
 }
 
-pub(super) const NO_WAY: &str =
+pub(super) const NO_ROUTE: &str =
     "the job has no way to a gate, so nothing stops its late writes; add --via NAME=URL or --catch";

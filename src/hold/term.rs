@@ -14,56 +14,56 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-use super::presented::{Presented, VARIABLES, holder};
+use super::presented::{PresentedTokens, VARIABLES, holder};
 use crate::base::Reason;
 use crate::locks::random_id;
-use crate::report::Refusal;
+use crate::report::GateRefusal;
 
 /// The time in which the command has its number.
 #[derive(Debug)]
-pub(super) struct Term {
-    presented: OnceLock<Presented>,
+pub(super) struct HolderTerm {
+    presented: OnceLock<PresentedTokens>,
     holder: String,
     /// Under `--follow`: a text that only this command's processes have in [`FOLLOWER`].
     follower: Option<String>,
     /// How many questions were sent.
-    asked: AtomicU64,
+    queries_sent: AtomicU64,
     /// The last question that was answered, and [`BEGUN`] once there is a number.
-    answered: watch::Sender<u64>,
-    wanted: Notify,
+    last_answered: watch::Sender<u64>,
+    query_needed: Notify,
 }
 
 /// Nobody could say whether the command leads.
 #[derive(Debug, thiserror::Error)]
-#[error("the lock service has not said within {SILENCE_MAX:?} whether the command leads")]
-pub(super) struct Silence;
+#[error("the lock service has not said within {ELECTION_TIMEOUT:?} whether the command leads")]
+pub(super) struct ElectionTimeoutError;
 
-impl Term {
+impl HolderTerm {
     /// The term of locks that were taken.
-    pub(super) fn of(presented: Presented, program: &OsStr) -> Term {
-        let term = Term::new(program, None);
+    pub(super) fn of(presented: PresentedTokens, program: &OsStr) -> HolderTerm {
+        let term = HolderTerm::new(program, None);
         term.begin(presented);
         term
     }
 
     /// A term that the command has yet to win.
-    pub(super) fn awaited(program: &OsStr) -> Term {
-        Term::new(program, Some(random_id()))
+    pub(super) fn awaited(program: &OsStr) -> HolderTerm {
+        HolderTerm::new(program, Some(random_id()))
     }
 
-    fn new(program: &OsStr, follower: Option<String>) -> Term {
-        Term {
+    fn new(program: &OsStr, follower: Option<String>) -> HolderTerm {
+        HolderTerm {
             presented: OnceLock::new(),
             holder: holder(program),
             follower,
-            asked: AtomicU64::new(0),
-            answered: watch::Sender::new(0),
-            wanted: Notify::new(),
+            queries_sent: AtomicU64::new(0),
+            last_answered: watch::Sender::new(0),
+            query_needed: Notify::new(),
         }
     }
 
     /// The number and its lock, as far as `hold` knows them.
-    pub(super) fn presented(&self) -> Option<&Presented> {
+    pub(super) fn presented(&self) -> Option<&PresentedTokens> {
         self.presented.get()
     }
 
@@ -73,12 +73,12 @@ impl Term {
     }
 
     /// What a request that has come must present.
-    pub(super) async fn settle(&self) -> Result<Option<&Presented>, Silence> {
+    pub(super) async fn resolve_token(&self) -> Result<Option<&PresentedTokens>, ElectionTimeoutError> {
         if self.presented().is_none() {
-            let question = self.asked.load(Relaxed) + 1;
-            self.wanted.notify_one();
-            let answer = timeout(SILENCE_MAX, self.reaches(question));
-            answer.await.map_err(|_late| Silence)?;
+            let query = self.queries_sent.load(Relaxed) + 1;
+            self.query_needed.notify_one();
+            let response = timeout(ELECTION_TIMEOUT, self.reaches(query));
+            response.await.map_err(|_late| ElectionTimeoutError)?;
         }
         Ok(self.presented())
     }
@@ -88,49 +88,49 @@ impl Term {
         self.reaches(BEGUN).await;
     }
 
-    async fn reaches(&self, question: u64) {
-        let mut answered = self.answered.subscribe();
-        let _the_sender_lives = answered.wait_for(|answered| *answered >= question).await;
+    async fn reaches(&self, query: u64) {
+        let mut answered = self.last_answered.subscribe();
+        let _the_sender_lives = answered.wait_for(|answered| *answered >= query).await;
     }
 
     /// Waits until a request needs a new question.
-    pub(super) async fn wanted(&self) {
-        self.wanted.notified().await;
+    pub(super) async fn query_needed(&self) {
+        self.query_needed.notified().await;
     }
 
     /// Counts a question, before it is sent.
-    pub(super) fn next_question(&self) -> u64 {
-        self.asked.fetch_add(1, Relaxed) + 1
+    pub(super) fn next_query(&self) -> u64 {
+        self.queries_sent.fetch_add(1, Relaxed) + 1
     }
 
     /// The answer to this question was that the command doesn't lead.
-    pub(super) fn not_yet(&self, question: u64) {
-        self.answered
-            .send_modify(|answered| *answered = question.max(*answered));
+    pub(super) fn record_not_leading(&self, query: u64) {
+        self.last_answered
+            .send_modify(|answered| *answered = query.max(*answered));
     }
 
     /// Only the first call counts.
-    pub(super) fn begin(&self, presented: Presented) {
+    pub(super) fn begin(&self, presented: PresentedTokens) {
         self.presented.get_or_init(|| presented);
-        self.answered.send_replace(BEGUN);
+        self.last_answered.send_replace(BEGUN);
     }
 
     /// The variables of the job. One without a value may be left from an outer `hold`, and has to go.
     pub(super) fn variables(&self) -> Vec<(String, Option<String>)> {
-        let values = self.presented().map(Presented::values).unwrap_or_default();
+        let values = self.presented().map(PresentedTokens::values).unwrap_or_default();
         let all = VARIABLES.into_iter().zip(values);
         let all = all.chain([(FOLLOWER, self.follower.clone())]);
         all.map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
     /// The value of the variable by which the job's processes differ from those of an earlier `hold`.
-    pub(super) fn mark(&self) -> &str {
-        let of_locks = self.presented().map(Presented::shown);
+    pub(super) fn job_marker(&self) -> &str {
+        let of_locks = self.presented().map(PresentedTokens::shown);
         self.follower.as_deref().or(of_locks).unwrap_or_default()
     }
 
     /// What the user can do about a refusal, as the end of a message.
-    pub(super) fn cure(&self, refusal: &Refusal) -> &'static str {
+    pub(super) fn hint(&self, refusal: &GateRefusal) -> &'static str {
         let is = |reason: Reason| refusal.reason == Some(reason);
         match self.presented() {
             None if is(Reason::MissingToken) => {
@@ -161,7 +161,7 @@ impl Term {
 pub(super) const FOLLOWER: &str = "FENCEGATE_FOLLOWER";
 const BEGUN: u64 = u64::MAX;
 /// A request that waited longer would get a number that its client knew nothing of.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {
@@ -169,20 +169,20 @@ mod tests {
 
     use futures_util::FutureExt;
 
-    use super::Term;
+    use super::HolderTerm;
 
     #[tokio::test(start_paused = true)]
-    async fn a_request_waits_for_a_question_that_was_sent_after_it() {
-        let term = Term::awaited("job".as_ref());
-        let earlier = term.next_question();
-        let mut one = pin!(term.settle());
-        let mut other = pin!(term.settle());
+    async fn a_request_waits_for_a_query_that_was_sent_after_it() {
+        let term = HolderTerm::awaited("job".as_ref());
+        let earlier = term.next_query();
+        let mut one = pin!(term.resolve_token());
+        let mut other = pin!(term.resolve_token());
         assert!(one.as_mut().now_or_never().is_none() && other.as_mut().now_or_never().is_none());
-        term.not_yet(earlier);
+        term.record_not_leading(earlier);
         assert!(one.as_mut().now_or_never().is_none());
-        term.wanted().await;
-        term.not_yet(term.next_question());
+        term.query_needed().await;
+        term.record_not_leading(term.next_query());
         assert!(matches!((one.await, other.await), (Ok(None), Ok(None))));
-        assert!(term.settle().await.is_err());
+        assert!(term.resolve_token().await.is_err());
     }
 }

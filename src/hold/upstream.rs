@@ -5,10 +5,10 @@ use std::net::{SocketAddr, UdpSocket};
 use tokio::net::lookup_host;
 
 use crate::endpoint::Endpoint;
-use crate::report::{Report, server_id};
+use crate::report::{GateReport, server_id};
 
 /// Whether the gate that has given this report has the server at this `HOST:PORT` as its upstream.
-pub(crate) async fn leads_to(gate: &Endpoint, report: &Report, server: &str) -> bool {
+pub(crate) async fn leads_to(gate: &Endpoint, report: &GateReport, server: &str) -> bool {
     let addresses = resolved(server).await;
     let of_gate = resolved(&gate.address()).await;
     // A loopback address means another machine to a gate that runs elsewhere.

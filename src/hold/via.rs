@@ -3,11 +3,11 @@
 //!
 //! `relay.rs` runs one connection. A file for each protocol adds the token to the requests, and reads the answers.
 //! They decide nothing about the exit code: they report what happens to the judge of `verdict/`, through `session.rs`
-//! and `reporting.rs`. `waits.rs` explains long waits, and `absence.rs` waits for a gate that restarts.
+//! and `reporting.rs`. `waits.rs` explains long waits, and `outage.rs` waits for a gate that restarts.
 
-mod absence;
 mod accepting;
 mod caught;
+mod direction;
 mod driver;
 mod fallback;
 mod finishing;
@@ -18,11 +18,11 @@ mod login;
 mod mysql;
 mod mysql_greeting;
 mod nodes;
-mod one_way;
 mod opening;
+mod outage;
 mod peer;
 mod postgres;
-mod question;
+mod query;
 mod redis;
 mod relay;
 mod reporting;
@@ -48,40 +48,40 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-pub(super) use self::absence::{Absence, is_worth_a_wait};
 use self::accepting::{accept, listen};
 pub(super) use self::caught::CaughtPorts;
-use self::fallback::{Fallbacks, TlsTry, note_plain};
+use self::fallback::{TlsAttempt, TlsFallbacks, record_plaintext_client};
 use self::nodes::NodePorts;
-use self::opening::Link;
-use self::peer::{Denied, Guard};
-pub(crate) use self::question::{NoReport, OwnPort, Question};
-use self::reporting::Reporter;
-use self::session::Session;
+use self::opening::RelaySocket;
+pub(super) use self::outage::{GateOutage, is_retryable};
+use self::peer::{ClientDeniedError, ClientFilter};
+pub(crate) use self::query::{InternalPort, ReportQuery, ReportQueryError};
+use self::reporting::EventReporter;
+use self::session::RelaySession;
 pub(super) use self::tcp_greeting::claim as claim_over_tcp;
-use self::warnings::Warnings;
-use super::arguments::ArgumentError;
+use self::warnings::PortWarnings;
+use super::arguments::HoldArgumentError;
 use super::presented::VARIABLES;
 use super::say::say;
-use super::term::{FOLLOWER, Term};
-use super::verdict::{Judge, PortEvent, PortId, Request, Review, Strictness, WayKind};
+use super::term::{FOLLOWER, HolderTerm};
+use super::verdict::{JobJudge, JobRequest, JobReview, PortEvent, PortId, RouteKind, Strictness};
 use super::{DEFAULT_HEADER, SILENT_MAX};
 use crate::base::Moment;
-use crate::endpoint::{Endpoint, GATES, Protocol};
+use crate::endpoint::{Endpoint, GATES, UrlProtocol};
 use crate::report::WritingRead;
-use crate::wire::destination::Destination;
+use crate::wire::destination::PrefaceDestination;
 
 /// `NAME=URL`: a variable of the command, and the gate to which it leads.
-pub(super) struct Via {
+pub(super) struct ViaSpec {
     pub(super) variable: String,
     pub(super) gate: Endpoint,
 }
 
 /// The open ports.
-pub(super) struct Ports {
-    ports: Vec<Arc<Port>>,
+pub(super) struct LocalPorts {
+    ports: Vec<Arc<LocalPort>>,
     /// One for each `--catch`: see [`CaughtPorts`].
-    patterns: Vec<Arc<Port>>,
+    catch_templates: Vec<Arc<LocalPort>>,
     /// A task for each port, which accepts connections.
     accepting: JoinSet<()>,
     nodes: Arc<NodePorts>,
@@ -89,32 +89,32 @@ pub(super) struct Ports {
     connections: Arc<Mutex<JoinSet<()>>>,
     /// True when the command has ended.
     finishing: watch::Sender<bool>,
-    reporter: Arc<Reporter>,
-    term: Arc<Term>,
+    reporter: Arc<EventReporter>,
+    term: Arc<HolderTerm>,
 }
 
-struct Port {
+struct LocalPort {
     id: PortId,
     /// The variable of `--via`, or the label of `--catch`.
     variable: String,
     gate: Endpoint,
-    term: Arc<Term>,
+    term: Arc<HolderTerm>,
     /// The header field for the token, in HTTP.
     header: String,
-    guard: Arc<Guard>,
+    client_filter: Arc<ClientFilter>,
     is_strict: bool,
-    reporter: Arc<Reporter>,
+    reporter: Arc<EventReporter>,
     /// The ports of a cluster's nodes share them.
-    warnings: Arc<Warnings>,
+    warnings: Arc<PortWarnings>,
     /// When the gate was last asked about a wait.
     asked_at: Mutex<Option<Moment>>,
-    signed: http::Signed,
+    signed: http::SignedRequests,
     nodes: Arc<NodePorts>,
-    purpose: Purpose,
+    purpose: PortPurpose,
     /// Otherwise its client chooses among several ports, and a wait would keep it from the next one.
     is_only_gate: bool,
-    absence: Absence,
-    fallbacks: Fallbacks,
+    outage: GateOutage,
+    fallbacks: TlsFallbacks,
     /// Why the gate could not be reached the last time.
     connect_error: Mutex<Option<io::Error>>,
     /// The sockets that `hold` has connected for the job, with their inodes. They need no check.
@@ -123,102 +123,102 @@ struct Port {
 
 /// What a port was opened for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
+enum PortPurpose {
     /// A URL from the user.
     Given,
     /// An address that has come in a reply.
     FromReply,
-    Caught(Caught),
+    Caught(CaughtAddress),
 }
 
 /// An address that the job connects to.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Caught {
+pub(super) struct CaughtAddress {
     /// The index of its `--catch`.
     pub(super) catch: usize,
-    pub(super) destination: Destination,
+    pub(super) destination: PrefaceDestination,
     /// The host's one address of the other IP version. The gate may know only that one.
     pub(super) fallback: Option<SocketAddr>,
     /// The port that shows whether the host's server is alive.
     pub(super) lasting_port: u16,
 }
 
-impl Via {
-    pub(super) fn read(text: &str) -> Result<Via, ArgumentError> {
+impl ViaSpec {
+    pub(super) fn read(text: &str) -> Result<ViaSpec, HoldArgumentError> {
         let (name, url) = text
             .split_once('=')
             .filter(|(name, _)| !name.contains("://"))
-            .ok_or(ArgumentError::ViaWithoutName)?;
+            .ok_or(HoldArgumentError::ViaWithoutName)?;
         let is_word = name
             .bytes()
             .all(|byte| byte == b'_' || byte.is_ascii_alphanumeric());
         if !is_word || name.is_empty() || name.starts_with(|first: char| first.is_ascii_digit()) {
-            return Err(ArgumentError::ViaIsNoVariable);
+            return Err(HoldArgumentError::ViaIsNoVariable);
         }
         if VARIABLES.contains(&name) || name == FOLLOWER {
-            return Err(ArgumentError::ViaOfHold(name.into()));
+            return Err(HoldArgumentError::ViaOfHold(name.into()));
         }
         let gate = Endpoint::read(url).map_err(|error| match url.contains("://") {
-            true => ArgumentError::ViaUrl(name.into(), error),
-            false => ArgumentError::ViaWithoutScheme(name.into(), error),
+            true => HoldArgumentError::ViaUrl(name.into(), error),
+            false => HoldArgumentError::ViaWithoutScheme(name.into(), error),
         })?;
-        if gate.protocol == Protocol::Tcp && gate.resource().is_empty() {
-            return Err(ArgumentError::ViaWithoutResource(name.into()));
+        if gate.protocol == UrlProtocol::Tcp && gate.resource().is_empty() {
+            return Err(HoldArgumentError::ViaWithoutResource(name.into()));
         }
-        Ok(Via {
+        Ok(ViaSpec {
             variable: name.to_owned(),
             gate,
         })
     }
 }
 
-impl Ports {
+impl LocalPorts {
     /// Notes what the gates have said before the job, each entry with the index of its way.
     pub(super) fn expect_writes(&self, reads: &[(usize, WritingRead)]) {
-        for (way, read) in reads {
-            self.reporter.writing_reads.add(*way, read.clone());
+        for (route, read) in reads {
+            self.reporter.writing_reads.add(*route, read.clone());
         }
     }
 
     /// `catches` has the label and the gate of each `--catch`.
     pub(super) fn open(
-        vias: &[Via],
+        vias: &[ViaSpec],
         catches: Vec<(String, Endpoint)>,
-        term: &Arc<Term>,
+        term: &Arc<HolderTerm>,
         header: &str,
         strictness: Strictness,
-    ) -> io::Result<Ports> {
+    ) -> io::Result<LocalPorts> {
         let connections = Arc::default();
         let finishing = watch::Sender::new(false);
-        let mut ports = Ports {
+        let mut ports = LocalPorts {
             ports: Vec::new(),
-            patterns: Vec::new(),
+            catch_templates: Vec::new(),
             accepting: JoinSet::new(),
             nodes: Arc::new(NodePorts::new(&connections, finishing.subscribe())),
             connections,
             finishing,
-            reporter: Arc::new(Reporter::new(Judge::new(strictness))),
+            reporter: Arc::new(EventReporter::new(JobJudge::new(strictness))),
             term: Arc::clone(term),
         };
-        let guard = Arc::new(Guard::new(term.mark().to_owned()));
+        let client_filter = Arc::new(ClientFilter::new(term.job_marker().to_owned()));
         let new = |id: PortId, variable: &str, label: &str, gate: Endpoint, is_only_gate: bool| {
-            Arc::new(Port {
+            Arc::new(LocalPort {
                 id,
                 variable: variable.to_owned(),
                 gate,
                 term: Arc::clone(term),
                 header: header.to_owned(),
-                guard: Arc::clone(&guard),
+                client_filter: Arc::clone(&client_filter),
                 is_strict: strictness >= Strictness::Strict,
                 reporter: Arc::clone(&ports.reporter),
-                warnings: Arc::new(Warnings::of(label)),
+                warnings: Arc::new(PortWarnings::of(label)),
                 asked_at: Mutex::default(),
-                signed: http::Signed::new(),
+                signed: http::SignedRequests::new(),
                 nodes: Arc::clone(&ports.nodes),
-                purpose: Purpose::Given,
+                purpose: PortPurpose::Given,
                 is_only_gate,
-                absence: Absence::default(),
-                fallbacks: Fallbacks::default(),
+                outage: GateOutage::default(),
+                fallbacks: TlsFallbacks::default(),
                 connect_error: Mutex::default(),
                 own_clients: Mutex::default(),
             })
@@ -227,16 +227,16 @@ impl Ports {
             let label = format!("${}", via.variable);
             let gates = via.gate.for_each_port();
             let is_only_gate = gates.len() == 1;
-            let way = ports.reporter.judge().add_way(
+            let route = ports.reporter.judge().add_route(
                 label.clone(),
-                WayKind::Via,
+                RouteKind::Via,
                 gates.len(),
-                via.gate.protocol != Protocol::Tcp,
+                via.gate.protocol != UrlProtocol::Tcp,
             );
             for (gate, endpoint) in gates.into_iter().enumerate() {
                 let listener = listen()?;
                 let number = listener.local_addr()?.port();
-                let id = PortId { way, gate, number };
+                let id = PortId { route, gate, number };
                 let port = new(id, &via.variable, &label, endpoint, is_only_gate);
                 ports.nodes.add(&port);
                 ports.ports.push(Arc::clone(&port));
@@ -244,24 +244,26 @@ impl Ports {
             }
         }
         for (label, endpoint) in catches {
-            let way = ports.reporter.judge().add_way(
+            let route = ports.reporter.judge().add_route(
                 label.clone(),
-                WayKind::Catch,
+                RouteKind::Catch,
                 1,
-                endpoint.protocol != Protocol::Tcp,
+                endpoint.protocol != UrlProtocol::Tcp,
             );
             let id = PortId {
-                way,
+                route,
                 gate: 0,
                 number: 0,
             };
-            ports.patterns.push(new(id, &label, &label, endpoint, true));
+            ports
+                .catch_templates
+                .push(new(id, &label, &label, endpoint, true));
         }
         Ok(ports)
     }
 
     pub(super) fn caught(&self) -> CaughtPorts {
-        CaughtPorts::new(self.patterns.clone())
+        CaughtPorts::new(self.catch_templates.clone())
     }
 
     /// The variables for the command: the URL of each local port, and the gates behind the ports for a `hold`
@@ -271,12 +273,12 @@ impl Ports {
         for ports in self.by_variable() {
             let numbers: Vec<u16> = ports.iter().map(|port| port.id.number).collect();
             let mut url = ports[0].gate.local(&numbers);
-            if ports[0].gate.protocol == Protocol::Postgres {
+            if ports[0].gate.protocol == UrlProtocol::Postgres {
                 url = postgres::direct::overrule_service(url);
             }
             variables.push((ports[0].variable.clone(), url));
         }
-        let entry = |port: &Arc<Port>| format!("{}={} ", port.id.number, port.gate.origin());
+        let entry = |port: &Arc<LocalPort>| format!("{}={} ", port.id.number, port.gate.origin());
         let mut gates: String = self.ports.iter().map(entry).collect();
         // This process may run inside another `hold` itself.
         gates += &std::env::var(GATES).unwrap_or_default();
@@ -289,18 +291,18 @@ impl Ports {
         let has_postgres = self
             .ports
             .iter()
-            .any(|port| port.gate.protocol == Protocol::Postgres);
+            .any(|port| port.gate.protocol == UrlProtocol::Postgres);
         has_postgres.then(|| postgres::direct::VARIABLE.into())
     }
 
     /// What the judge has found. Call this once, when the ports are closed.
-    pub(super) fn review(&self) -> Review {
+    pub(super) fn review(&self) -> JobReview {
         let has_led = self.term.presented().is_some();
         self.reporter.judge().review(has_led, self.reporter.now())
     }
 
     /// The ports of each variable. A variable has several if its client chooses among several hosts.
-    fn by_variable(&self) -> impl Iterator<Item = &[Arc<Port>]> {
+    fn by_variable(&self) -> impl Iterator<Item = &[Arc<LocalPort>]> {
         self.ports.chunk_by(|one, next| one.variable == next.variable)
     }
 
@@ -348,9 +350,9 @@ async fn left_by_daemon(peer: SocketAddr, port: u16, mut finishing: watch::Recei
     }
 }
 
-impl Port {
+impl LocalPort {
     /// Starts the task of a connection.
-    fn spawn(self: &Arc<Port>, peer: SocketAddr, serving: BoxFuture<'static, ()>) {
+    fn spawn(self: &Arc<LocalPort>, peer: SocketAddr, serving: BoxFuture<'static, ()>) {
         let port = Arc::clone(self);
         let mut connections = self.nodes.connections.lock();
         let task = async move {
@@ -366,41 +368,41 @@ impl Port {
 
     /// Serves a connection until either side ends it.
     async fn serve(&self, client: TcpStream, peer: SocketAddr) {
-        let mut client = Link::of_client(client);
+        let mut client = RelaySocket::of_client(client);
         let is_own = self.own_clients.lock().contains_key(&peer);
-        if !is_own && let Err(denied) = self.guard.admit(peer, self.id.number) {
+        if !is_own && let Err(denied) = self.client_filter.admit(peer, self.id.number) {
             return self.deny(client, &denied).await;
         }
         self.report(PortEvent::Used);
-        if self.gate.protocol == Protocol::Http && matches!(client.peek(1).await, Ok([TLS_HANDSHAKE])) {
-            let session = Session::open(self, Some(peer));
-            session.expect(Request::prelude("a connection"), ());
-            session.note_command();
-            let tls = TlsTry::begin(&client, self).await;
+        if self.gate.protocol == UrlProtocol::Http && matches!(client.peek(1).await, Ok([TLS_HANDSHAKE])) {
+            let session = RelaySession::open(self, Some(peer));
+            session.begin_request(JobRequest::setup_request("a connection"), ());
+            session.report_command_line();
+            let tls = TlsAttempt::begin(&client, self).await;
             drop(client);
             return tls.end("a client begins with TLS", &session).await;
         }
         match self.gate.protocol {
-            Protocol::Http => {
-                note_plain(&client, self).await;
+            UrlProtocol::Http => {
+                record_plaintext_client(&client, self).await;
                 http::serve(client, self).await;
             }
-            Protocol::Redis => redis::serve(client, self).await,
-            Protocol::Postgres => postgres::serve(client, self).await,
-            Protocol::Mysql => mysql::serve(client, self).await,
-            Protocol::Tcp => match self.purpose {
-                Purpose::Caught(caught) => tcp_node::serve(client, self, caught).await,
-                Purpose::Given | Purpose::FromReply => tcp::serve(client, self).await,
+            UrlProtocol::Redis => redis::serve(client, self).await,
+            UrlProtocol::Postgres => postgres::serve(client, self).await,
+            UrlProtocol::Mysql => mysql::serve(client, self).await,
+            UrlProtocol::Tcp => match self.purpose {
+                PortPurpose::Caught(caught) => tcp_node::serve(client, self, caught).await,
+                PortPurpose::Given | PortPurpose::FromReply => tcp::serve(client, self).await,
             },
         }
     }
 
     /// Whether its clients know the store by its own addresses, so that none is translated.
     fn is_caught(&self) -> bool {
-        matches!(self.purpose, Purpose::Caught(_))
+        matches!(self.purpose, PortPurpose::Caught(_))
     }
 
-    /// Whether it is an [`OwnPort`]. Its clients need the cause of a failure, and get it as an error.
+    /// Whether it is an [`InternalPort`]. Its clients need the cause of a failure, and get it as an error.
     fn is_own(&self) -> bool {
         self.warnings.is_silent()
     }
@@ -410,8 +412,8 @@ impl Port {
     }
 
     /// A client that writes and leaves at once can't be checked, and never learns that its write is lost.
-    async fn deny(&self, mut client: Link, denied: &Denied) {
-        let is_closed = *denied == Denied::Closed;
+    async fn deny(&self, mut client: RelaySocket, denied: &ClientDeniedError) {
+        let is_closed = *denied == ClientDeniedError::Closed;
         // A client of a database waits for the end of its login before it writes. One that has sent nothing only looked
         // whether the port is open.
         if is_closed && (self.gate.is_database() || client.peek(1).await.is_err()) {
@@ -425,10 +427,10 @@ impl Port {
             return;
         }
         let what = match self.gate.protocol {
-            Protocol::Http => http::unread_write(&mut client).await,
-            Protocol::Redis => redis::unread_write(&mut client).await,
-            Protocol::Tcp => Some(tcp_stream::session_name(self)),
-            Protocol::Postgres | Protocol::Mysql => None,
+            UrlProtocol::Http => http::unread_write(&mut client).await,
+            UrlProtocol::Redis => redis::unread_write(&mut client).await,
+            UrlProtocol::Tcp => Some(tcp_stream::session_name(self)),
+            UrlProtocol::Postgres | UrlProtocol::Mysql => None,
         };
         if let Some(what) = what {
             self.report(PortEvent::Dropped { what });

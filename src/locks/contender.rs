@@ -2,15 +2,19 @@
 
 use futures_util::future::LocalBoxFuture;
 
-use super::holder::Holder;
-use super::obstacle::Progress;
+use super::holder::LockHolder;
 use super::runs::{RunsError, StoredRuns};
-use super::{Doing, Lock, LockClient, Taken};
+use super::wait_reason::AcquireProgress;
+use super::{BoxFuture, Grant, Lock, LockClient};
 
 /// A lock that tells what it waits for, who has it, and how its runs have ended.
-pub(crate) trait Contender: Lock {
+pub(crate) trait LockContender: Lock {
     /// Like [`Lock::take`]. It notes in `progress` what each answer of the service shows.
-    fn take_noting<'a>(&'a mut self, wait: bool, progress: &'a Progress) -> Doing<'a, Option<Taken>>;
+    fn acquire_with_progress<'a>(
+        &'a mut self,
+        wait: bool,
+        progress: &'a AcquireProgress,
+    ) -> BoxFuture<'a, Option<Grant>>;
 
     /// Whether a number from [`Lock::holder`] proves that the lock is busy.
     fn is_holder_proof(&self) -> bool;
@@ -19,7 +23,7 @@ pub(crate) trait Contender: Lock {
     fn until_cut(&self) -> LocalBoxFuture<'_, ()>;
 
     /// `None` if the lock is free. It only reads.
-    fn describe_holder(&mut self) -> Doing<'_, Option<Holder>>;
+    fn describe_holder(&mut self) -> BoxFuture<'_, Option<LockHolder>>;
 
     /// It only reads.
     fn load_runs(&mut self) -> LocalBoxFuture<'_, Result<StoredRuns, RunsError>>;
@@ -28,9 +32,13 @@ pub(crate) trait Contender: Lock {
     fn save_runs<'a>(&'a mut self, token: u64, text: &'a str) -> LocalBoxFuture<'a, Result<(), RunsError>>;
 }
 
-impl<C: LockClient> Contender for C {
-    fn take_noting<'a>(&'a mut self, wait: bool, progress: &'a Progress) -> Doing<'a, Option<Taken>> {
-        Box::pin(LockClient::take(self, wait, progress))
+impl<C: LockClient> LockContender for C {
+    fn acquire_with_progress<'a>(
+        &'a mut self,
+        wait: bool,
+        progress: &'a AcquireProgress,
+    ) -> BoxFuture<'a, Option<Grant>> {
+        Box::pin(LockClient::acquire(self, wait, progress))
     }
 
     fn is_holder_proof(&self) -> bool {
@@ -41,7 +49,7 @@ impl<C: LockClient> Contender for C {
         Box::pin(LockClient::until_cut(self))
     }
 
-    fn describe_holder(&mut self) -> Doing<'_, Option<Holder>> {
+    fn describe_holder(&mut self) -> BoxFuture<'_, Option<LockHolder>> {
         Box::pin(LockClient::describe_holder(self))
     }
 

@@ -1,38 +1,38 @@
 //! Reads the result of an election in which another process takes part, for `fencegate hold --follow`.
 //!
-//! That process gets one number, the one of its first term. So an [`Election`] has to see each term that began after
-//! [`Election::begin`], or say that it may have missed one.
+//! That process gets one number, the one of its first term. So an [`ElectionFollower`] has to see each term that began after
+//! [`ElectionFollower::begin`], or say that it may have missed one.
 
-use super::{Doing, Number};
+use super::{BoxFuture, LockToken};
 
 /// One election at some service. It only reads. Only one call is under way at a time, and a call may be dropped.
-pub(crate) trait Election {
+pub(crate) trait ElectionFollower {
     /// Notes the state before the process starts. No record that exists now makes it the leader.
-    fn begin(&mut self) -> Doing<'_, ()>;
+    fn begin(&mut self) -> BoxFuture<'_, ()>;
 
     /// Where the process stands. No answer is older than the question.
     ///
-    /// The answers go from `Waits` to `Leads` to `Out` and never back, and `Leads` always has the same number.
-    fn ask(&mut self) -> Doing<'_, Candidacy>;
+    /// The answers go from `Waiting` to `Leading` to `Ended` and never back, and `Leading` always has the same number.
+    fn candidacy(&mut self) -> BoxFuture<'_, Candidacy>;
 
     /// Returns when the answer may have changed, and after a few seconds at most.
-    fn changed(&mut self) -> Doing<'_, ()>;
+    fn changed(&mut self) -> BoxFuture<'_, ()>;
 }
 
 /// Where a process stands in its election.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Candidacy {
     /// It has never led. `leader` is the identity of the process that leads now.
-    Waits { leader: Option<String> },
+    Waiting { leader: Option<String> },
     /// It is in its first term.
-    Leads { number: Number, identity: String },
+    Leading { token: LockToken, identity: String },
     /// It can get no number any more: its term has ended, or it may have had one unseen. The text says why.
-    Out(String),
+    Ended(String),
 }
 
 /// The identities under which a process may take part. `*` stands for any text, and `?` for one character.
 #[derive(Clone, Debug)]
-pub(crate) struct Identity(regex::Regex);
+pub(crate) struct IdentityPattern(regex::Regex);
 
 /// What can be wrong with `--identity`.
 #[derive(Debug, thiserror::Error)]
@@ -48,8 +48,8 @@ pub(crate) enum IdentityError {
     TooComplex { error: regex::Error },
 }
 
-impl Identity {
-    pub(crate) fn read(pattern: &str) -> Result<Identity, IdentityError> {
+impl IdentityPattern {
+    pub(crate) fn read(pattern: &str) -> Result<IdentityPattern, IdentityError> {
         if pattern.trim().is_empty() || pattern.len() > PATTERN_MAX {
             return Err(IdentityError::Length);
         }
@@ -68,7 +68,7 @@ impl Identity {
         }
         let expression = regex::Regex::new(&(expression + "$"));
         expression
-            .map(Identity)
+            .map(IdentityPattern)
             .map_err(|error| IdentityError::TooComplex { error })
     }
 
@@ -89,7 +89,7 @@ const PATTERN_MAX: usize = 1024;
 
 #[cfg(test)]
 mod tests {
-    use super::Identity;
+    use super::IdentityPattern;
 
     #[test]
     fn a_pattern_matches_whole_identities() {
@@ -107,10 +107,10 @@ mod tests {
             (r"a\\", r"a\", true),
             ("*", "", false),
         ] {
-            let found = Identity::read(pattern).unwrap().matches(identity);
+            let found = IdentityPattern::read(pattern).unwrap().matches(identity);
             assert_eq!(found, matches, "{pattern} and {identity:?}");
         }
-        assert!(Identity::read(" ").is_err());
+        assert!(IdentityPattern::read(" ").is_err());
     }
 
     #[test]
@@ -122,7 +122,7 @@ mod tests {
             ("web*", "web-1", false),
         ] {
             assert_eq!(
-                Identity::read(pattern).unwrap().is_random_in(identity),
+                IdentityPattern::read(pattern).unwrap().is_random_in(identity),
                 is_random,
                 "{pattern}"
             );

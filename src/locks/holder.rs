@@ -4,16 +4,16 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::Number;
+use super::LockToken;
 use crate::base::clock::wall_ms;
 use crate::base::time::rfc3339;
 
 /// The present holder of a lock. A holder of another program may have none of these.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(crate) struct Holder {
-    pub(crate) token: Option<Number>,
-    pub(crate) process: Option<Process>,
-    pub(crate) start: Option<Start>,
+pub(crate) struct LockHolder {
+    pub(crate) token: Option<LockToken>,
+    pub(crate) process: Option<HolderProcess>,
+    pub(crate) start: Option<HolderSince>,
     /// What the service calls the holder, such as the number of a database's session.
     pub(crate) label: Option<String>,
     /// The holder has stopped renewing, but the service keeps its name until the next one comes.
@@ -22,69 +22,73 @@ pub(crate) struct Holder {
 
 /// A process of `hold`. Another machine has written the host's name, so escape it before you show it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Process {
+pub(crate) struct HolderProcess {
     pub(crate) host: String,
     pub(crate) pid: u32,
 }
 
 /// A time in milliseconds since 1970.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Start {
-    Took(u64),
+pub(crate) enum HolderSince {
+    Acquired(u64),
     /// A queue knows only when the holder has joined it.
-    Asked(u64),
+    Enqueued(u64),
 }
 
-impl Holder {
+impl LockHolder {
     /// The holder whose key has this value. The value of another program stays unread, since it may be secret.
-    pub(super) fn of_note(token: Option<Number>, note: &[u8], start: fn(u64) -> Start) -> Holder {
-        let words: Vec<&str> = str::from_utf8(note).unwrap_or_default().split(' ').collect();
+    pub(super) fn from_key_value(
+        token: Option<LockToken>,
+        value: &[u8],
+        start: fn(u64) -> HolderSince,
+    ) -> LockHolder {
+        let words: Vec<&str> = str::from_utf8(value).unwrap_or_default().split(' ').collect();
         let (process, time) = match words[..] {
-            [host, pid] => (Process::read(host, pid), None),
-            [host, pid, time] => (Process::read(host, pid), milliseconds(time)),
+            [host, pid] => (HolderProcess::read(host, pid), None),
+            [host, pid, time] => (HolderProcess::read(host, pid), milliseconds(time)),
             _ => (None, None),
         };
-        Holder {
+        LockHolder {
             token,
             start: time.filter(|_| process.is_some()).map(start),
             process,
-            ..Holder::default()
+            ..LockHolder::default()
         }
     }
 }
 
-impl Process {
-    pub(super) fn own() -> Process {
+impl HolderProcess {
+    pub(super) fn own() -> HolderProcess {
         let host = std::fs::read("/proc/sys/kernel/hostname").unwrap_or_default();
-        Process {
+        HolderProcess {
             host: String::from_utf8_lossy(&host).trim().to_owned(),
             pid: std::process::id(),
         }
     }
 
-    pub(super) fn read(host: &str, pid: &str) -> Option<Process> {
-        Some(Process {
+    pub(super) fn read(host: &str, pid: &str) -> Option<HolderProcess> {
+        Some(HolderProcess {
             host: host.to_owned(),
             pid: pid.parse().ok()?,
         })
     }
 }
 
-impl fmt::Display for Process {
+impl fmt::Display for HolderProcess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}, process {}", self.host, self.pid)
     }
 }
 
 /// `HOST PID` of this process.
-pub(super) fn owner() -> String {
-    let Process { host, pid } = Process::own();
+pub(super) fn host_and_pid() -> String {
+    let HolderProcess { host, pid } = HolderProcess::own();
     format!("{host} {pid}")
 }
 
-/// `HOST PID TIME`, for a service that keeps no times itself. [`Holder::of_note`] reads it.
-pub(super) fn own_note() -> String {
-    format!("{} {}", owner(), rfc3339(wall_ms()))
+/// `HOST PID TIME`, for a service that keeps no times itself. [`LockHolder::from_key_value`] reads it.
+pub(super) fn own_key_value() -> String {
+    format!("{} {}", host_and_pid(), rfc3339(wall_ms()))
 }
 
 /// Reads a time of RFC 3339.
@@ -95,16 +99,19 @@ pub(super) fn milliseconds(time: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Holder, Process, Start, own_note, owner};
+    use super::{HolderProcess, HolderSince, LockHolder, host_and_pid, own_key_value};
 
     #[test]
     fn only_a_note_of_hold_names_a_process() {
-        let read = |note: &str| Holder::of_note(None, note.as_bytes(), Start::Took);
-        assert_eq!(read(&own_note()).process, Some(Process::own()));
-        assert_eq!(read(&owner()).process, Some(Process::own()));
-        assert_eq!(read("a 7 1970-01-01T00:00:02Z").start, Some(Start::Took(2000)));
+        let read = |value: &str| LockHolder::from_key_value(None, value.as_bytes(), HolderSince::Acquired);
+        assert_eq!(read(&own_key_value()).process, Some(HolderProcess::own()));
+        assert_eq!(read(&host_and_pid()).process, Some(HolderProcess::own()));
+        assert_eq!(
+            read("a 7 1970-01-01T00:00:02Z").start,
+            Some(HolderSince::Acquired(2000))
+        );
         for other in ["", "secret", "a secret", "a b 1970-01-01T00:00:02Z", "a 7 b c"] {
-            assert_eq!(read(other), Holder::default(), "{other}");
+            assert_eq!(read(other), LockHolder::default(), "{other}");
         }
     }
 }

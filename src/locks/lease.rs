@@ -15,7 +15,7 @@ pub struct Lease {
     ttl: Duration,
     grace: Duration,
     /// The time from one renewal to the next.
-    pause: Duration,
+    renewal_interval: Duration,
     asked_at: Moment,
     /// Only the lease of a command has it.
     command: Option<CommandTtl>,
@@ -31,7 +31,7 @@ struct CommandTtl {
 
 /// What the holder of a lease does next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Next {
+pub enum LeaseAction {
     /// The holder does nothing for this time.
     Wait(Duration),
     /// The holder renews the lease.
@@ -55,7 +55,7 @@ impl Lease {
             grace: grace.unwrap_or(ttl / 3),
             // TCP backs off during an outage, so a renewal arrives some time after its end. With the default ttl, this
             // pause leaves enough time for 5 s without packets.
-            pause: (ttl / 8).max(PAUSE_MIN).min(ttl / 3),
+            renewal_interval: (ttl / 8).max(RENEWAL_INTERVAL_MIN).min(ttl / 3),
             asked_at: Moment(0),
             command: None,
         };
@@ -77,11 +77,11 @@ impl Lease {
     }
 
     /// As [`Lease::renewed`], for an answer that has come `now`.
-    pub(crate) fn answered(&mut self, asked_at: Moment, now: Moment) {
+    pub(crate) fn record_renewal(&mut self, asked_at: Moment, now: Moment) {
         if let Some(CommandTtl { least, most }) = self.command {
             let wanted = least + Duration::from_secs(6 * now.since(asked_at).as_secs());
             self.ttl = self.ttl.max(wanted.min(most));
-            self.pause = self.ttl / 4;
+            self.renewal_interval = self.ttl / 4;
         }
         self.renewed(asked_at);
     }
@@ -91,13 +91,13 @@ impl Lease {
     }
 
     /// How long a renewal may take that begins now.
-    pub(crate) fn patience(&self, now: Moment) -> Duration {
+    pub(crate) fn renewal_timeout(&self, now: Moment) -> Duration {
         let left = self.end_at().since(now);
         self.command.map_or(left, |_| left.min(self.ttl / 3))
     }
 
     /// What to say if no renewal was answered in time.
-    pub(crate) fn lateness(&self) -> &'static str {
+    pub(crate) fn timeout_message(&self) -> &'static str {
         match self.command {
             Some(_) => {
                 "it could not be renewed in time; if the command is only slow, give --ttl six times what it needs"
@@ -113,14 +113,14 @@ impl Lease {
 
     /// What the holder does at this moment.
     #[must_use]
-    pub fn next(&self, now: Moment) -> Next {
-        let renew_at = self.asked_at.plus(self.pause);
+    pub fn next(&self, now: Moment) -> LeaseAction {
+        let renew_at = self.asked_at.plus(self.renewal_interval);
         if now >= self.end_at() {
-            Next::End
+            LeaseAction::End
         } else if now >= renew_at {
-            Next::Renew
+            LeaseAction::Renew
         } else {
-            Next::Wait(renew_at.since(now))
+            LeaseAction::Wait(renew_at.since(now))
         }
     }
 
@@ -144,14 +144,14 @@ impl Lease {
 
 const TTL_MIN: Duration = Duration::from_secs(2);
 const TTL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-const PAUSE_MIN: Duration = Duration::from_secs(1);
+const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const MARGIN_MIN: Duration = Duration::from_millis(200);
 
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
-    use super::{Lease, Next};
+    use super::{Lease, LeaseAction};
     use crate::base::Moment;
 
     const MS: u64 = 1_000_000;
@@ -170,7 +170,10 @@ mod tests {
     fn an_early_renewal_leaves_more_time_for_an_outage() {
         for (ttl, pause) in [(15_000, 1_875), (6_000, 1_000), (2_400, 800)] {
             let lease = Lease::new(Duration::from_millis(ttl), None).unwrap();
-            assert_eq!(lease.next(Moment(0)), Next::Wait(Duration::from_millis(pause)));
+            assert_eq!(
+                lease.next(Moment(0)),
+                LeaseAction::Wait(Duration::from_millis(pause))
+            );
         }
     }
 
@@ -184,7 +187,7 @@ mod tests {
         ] {
             let mut lease = Lease::new(Duration::from_secs(15), None).unwrap();
             lease.for_command(Duration::from_secs(most));
-            lease.answered(Moment(0), Moment(took * MS));
+            lease.record_renewal(Moment(0), Moment(took * MS));
             assert_eq!(lease.kill_at(), Moment(kill_at * MS));
         }
     }
@@ -210,8 +213,8 @@ mod tests {
             let mut ends_at_service = now + below(50) + ttl;
             let ended = loop {
                 match lease.next(Moment(now * MS)) {
-                    Next::Wait(wait) => now += u64::try_from(wait.as_millis()).unwrap().max(1),
-                    Next::Renew => {
+                    LeaseAction::Wait(wait) => now += u64::try_from(wait.as_millis()).unwrap().max(1),
+                    LeaseAction::Renew => {
                         let asked_at = now;
                         let (there, back) = (below(400), below(400));
                         let (arrives, answered) = (below(4) > 0, below(4) > 0);
@@ -224,7 +227,7 @@ mod tests {
                         now += there + back + 1;
                     }
                     // The work ignores the signal, and is killed.
-                    Next::End => break lease.kill_at().0 / MS,
+                    LeaseAction::End => break lease.kill_at().0 / MS,
                 }
             };
             assert!(

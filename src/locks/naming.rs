@@ -7,7 +7,7 @@ use crate::endpoint::lock_url::LockUrl;
 
 /// Which names are the same lock for a service.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Naming {
+pub(super) enum NamingRule {
     /// Only equal names.
     Exact,
     /// Only equal names. A lock's keys are below its name and a slash.
@@ -23,30 +23,30 @@ pub(super) enum Naming {
 /// A lock's place in the order. It doesn't depend on the hosts, the login or the options of the URL, which two
 /// holders may spell differently. Locks with the same rank may be the same lock.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Rank {
+pub(crate) struct LockRank {
     name: String,
     service: &'static str,
 }
 
-impl Naming {
+impl NamingRule {
     /// The spelling of a name that `hold` sends, and that a gate expects.
-    pub(super) fn plain(self, name: &str) -> &str {
+    pub(super) fn normalize(self, name: &str) -> &str {
         match self {
-            Naming::Path => name.trim_matches('/'),
-            Naming::Exact | Naming::KeyPrefix | Naming::Integers | Naming::AnyCase => name,
+            NamingRule::Path => name.trim_matches('/'),
+            NamingRule::Exact | NamingRule::KeyPrefix | NamingRule::Integers | NamingRule::AnyCase => name,
         }
     }
 
-    pub(super) fn rank(self, url: &LockUrl, service: &'static str) -> Rank {
-        let name = self.plain(&url.name);
+    pub(super) fn rank(self, url: &LockUrl, service: &'static str) -> LockRank {
+        let name = self.normalize(&url.name);
         let name = match (self, name.parse::<i64>()) {
-            (Naming::Path, _) => self
-                .plain(&format!("{}/{name}", self.plain(&url.database)))
+            (NamingRule::Path, _) => self
+                .normalize(&format!("{}/{name}", self.normalize(&url.database)))
                 .to_owned(),
-            (Naming::Integers, Ok(number)) => number.to_string(),
-            (Naming::AnyCase, _) => name.to_lowercase(),
-            (Naming::Exact | Naming::KeyPrefix | Naming::Integers, _) => name.to_owned(),
+            (NamingRule::Integers, Ok(number)) => number.to_string(),
+            (NamingRule::AnyCase, _) => name.to_lowercase(),
+            (NamingRule::Exact | NamingRule::KeyPrefix | NamingRule::Integers, _) => name.to_owned(),
         };
-        Rank { name, service }
+        LockRank { name, service }
     }
 }

@@ -3,7 +3,7 @@
 use super::SERVICES;
 use super::consul::ConsulUrlError;
 use super::etcd::EtcdUrlError;
-use super::exec::NoCommand;
+use super::exec::NoCommandError;
 use super::kubernetes::KubernetesUrlError;
 use super::mysql::MysqlUrlError;
 use super::postgres::PostgresUrlError;
@@ -13,7 +13,7 @@ use crate::endpoint::lock_url::LockUrlError;
 
 /// What is wrong with the URL, and what would be right.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum OpenError {
+pub(crate) enum OpenLockError {
     /// It leaves the URL out, which may have a password in it.
     #[error(
         "this is not the URL of a lock service that is known here; there are {} and exec:COMMAND",
@@ -30,7 +30,7 @@ pub(crate) enum OpenError {
     #[error(transparent)]
     Url(#[from] LockUrlError),
     #[error(transparent)]
-    Exec(#[from] NoCommand),
+    Exec(#[from] NoCommandError),
     #[error(transparent)]
     Etcd(#[from] EtcdUrlError),
     #[error(transparent)]

@@ -2,23 +2,26 @@
 
 use std::time::Duration;
 
-use super::{Contender, Election, Identity, OpenError, Rank, Service, exec, service_of};
-use crate::base::url::{Redactor, is_secret};
-use crate::endpoint::lock_url::{Form, LockUrl, LockUrlError};
+use super::{
+    ElectionFollower, IdentityPattern, LockContender, LockRank, OpenLockError, ServiceDescriptor, exec,
+    service_of,
+};
+use crate::base::url::{UrlRedactor, is_secret};
+use crate::endpoint::lock_url::{LockUrl, LockUrlError, LockUrlForm};
 
 /// A lock or a barrier that is not taken yet.
-pub(crate) struct Opened {
-    pub(crate) lock: Box<dyn Contender>,
+pub(crate) struct OpenedLock {
+    pub(crate) lock: Box<dyn LockContender>,
     pub(crate) warnings: Vec<String>,
-    /// The name under which an [`Observer`] of the same service finds the holder. It finds no barrier.
+    /// The name under which an [`LockObserver`] of the same service finds the holder. It finds no barrier.
     pub(crate) name: Option<String>,
     /// An election has none.
-    pub(crate) rank: Option<Rank>,
+    pub(crate) rank: Option<LockRank>,
 }
 
 /// Which lock, barrier or election a client is for.
 #[derive(Clone, Copy)]
-pub(crate) struct Request<'a> {
+pub(crate) struct LockRequest<'a> {
     pub(crate) url: &'a str,
     /// Other users of the machine can read the URL.
     pub(crate) is_in_arguments: bool,
@@ -33,9 +36,9 @@ pub(crate) struct Request<'a> {
     pub(crate) command_ttl_max: Duration,
 }
 
-impl Request<'_> {
-    pub(super) fn of(url: &str, ttl: Duration) -> Request<'_> {
-        Request {
+impl LockRequest<'_> {
+    pub(super) fn of(url: &str, ttl: Duration) -> LockRequest<'_> {
+        LockRequest {
             url,
             is_in_arguments: true,
             name: None,
@@ -53,8 +56,8 @@ impl Request<'_> {
 }
 
 /// A lock, or a barrier.
-pub(crate) fn open_named(request: &Request<'_>) -> Result<Opened, OpenError> {
-    let Request {
+pub(crate) fn open_named(request: &LockRequest<'_>) -> Result<OpenedLock, OpenLockError> {
+    let LockRequest {
         url: text,
         name,
         parties,
@@ -64,8 +67,8 @@ pub(crate) fn open_named(request: &Request<'_>) -> Result<Opened, OpenError> {
     } = *request;
     let mut warnings = Vec::new();
     if let Some(command) = text.strip_prefix("exec:").filter(|_| parties.is_none()) {
-        return Ok(Opened {
-            lock: Box::new(exec::Leadership::new(command, name, ttl, command_ttl_max)?),
+        return Ok(OpenedLock {
+            lock: Box::new(exec::ExecLock::new(command, name, ttl, command_ttl_max)?),
             warnings,
             name: name.map(str::to_owned),
             rank: None,
@@ -81,10 +84,10 @@ pub(crate) fn open_named(request: &Request<'_>) -> Result<Opened, OpenError> {
         (None, _) => open(&url, ttl, &mut warnings)?,
         (Some(parties), Some(open)) => open(&url, parties, ttl)?,
         (Some(_), None) => {
-            return Err(OpenError::NoBarrier);
+            return Err(OpenLockError::NoBarrier);
         }
     };
-    Ok(Opened {
+    Ok(OpenedLock {
         lock,
         warnings,
         name: service.name_for_gate(text, &url).filter(|_| parties.is_none()),
@@ -92,29 +95,33 @@ pub(crate) fn open_named(request: &Request<'_>) -> Result<Opened, OpenError> {
     })
 }
 
-/// The election that a URL names, and the name under which an [`Observer`] finds its leader.
+/// The election that a URL names, and the name under which an [`LockObserver`] finds its leader.
 pub(crate) fn follow(
-    request: &Request<'_>,
-    identity: Identity,
+    request: &LockRequest<'_>,
+    identity: IdentityPattern,
     warnings: &mut Vec<String>,
-) -> Result<(Box<dyn Election>, Option<String>), OpenError> {
+) -> Result<(Box<dyn ElectionFollower>, Option<String>), OpenLockError> {
     let text = request.url;
     let service = service_of(text).ok();
     let Some((service, follow)) = service.and_then(|service| Some((service, service.follow?))) else {
-        return Err(OpenError::NoElection);
+        return Err(OpenLockError::NoElection);
     };
     let url = service.lock_url(request, warnings)?;
     Ok((follow(&url, identity)?, service.name_for_gate(text, &url)))
 }
 
-impl Service {
-    fn lock_url(&self, request: &Request<'_>, warnings: &mut Vec<String>) -> Result<LockUrl, LockUrlError> {
+impl ServiceDescriptor {
+    fn lock_url(
+        &self,
+        request: &LockRequest<'_>,
+        warnings: &mut Vec<String>,
+    ) -> Result<LockUrl, LockUrlError> {
         let url = LockUrl::of_lock(request.url, request.name, (self.port, self.form), warnings)?;
         let has_secret = url.password().is_some() || url.options.iter().any(|(name, _)| is_secret(name));
         if has_secret && request.is_in_arguments {
             warnings.push(format!(
                 "other users of this machine can read the password in the lock's URL; put it into {} instead",
-                self.password
+                self.password_hint
             ));
         }
         Ok(url)
@@ -122,8 +129,8 @@ impl Service {
 
     fn name_for_gate(&self, text: &str, url: &LockUrl) -> Option<String> {
         // A wrongly written URL can have a part of its password where the name stands.
-        let is_in_path = self.form == Form::Name && !url.is_named_apart;
-        let may_be_secret = is_in_path && Redactor::of(text).hidden_in(&url.name) != url.name;
-        (!may_be_secret).then(|| self.naming.plain(&url.name).to_owned())
+        let is_in_path = self.form == LockUrlForm::Name && !url.has_separate_name;
+        let may_be_secret = is_in_path && UrlRedactor::of(text).redact(&url.name) != url.name;
+        (!may_be_secret).then(|| self.naming.normalize(&url.name).to_owned())
     }
 }

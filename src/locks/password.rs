@@ -5,47 +5,47 @@ use std::ffi::CStr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use super::sql::options::Variables;
+use super::sql::options::VariableLookup;
 pub(crate) use crate::endpoint::named_file;
 
 /// The account of this process. cron and systemd may not set `USER` or `HOME`.
-pub(super) struct Account {
+pub(super) struct OsAccount {
     pub(super) name: String,
     home: String,
 }
 
-impl Account {
-    pub(super) fn own() -> Option<Account> {
-        let mut room = vec![0; 16 * 1024];
+impl OsAccount {
+    pub(super) fn own() -> Option<OsAccount> {
+        let mut buffer = vec![0; 16 * 1024];
         let mut found = std::ptr::null_mut();
         let mut entry = std::mem::MaybeUninit::<libc::passwd>::uninit();
         // SAFETY: the call writes only to these three. If it sets `found`, that points to `entry`, whose texts
-        // end with a zero and lie in `room`.
+        // end with a zero and lie in `buffer`.
         unsafe {
             libc::getpwuid_r(
                 rustix::process::geteuid().as_raw(),
                 entry.as_mut_ptr(),
-                room.as_mut_ptr(),
-                room.len(),
+                buffer.as_mut_ptr(),
+                buffer.len(),
                 &raw mut found,
             );
             let entry = found.as_ref()?;
             let text = |text| CStr::from_ptr(text).to_string_lossy().into_owned();
             let name = text(entry.pw_name);
             let home = text(entry.pw_dir);
-            Some(Account { name, home })
+            Some(OsAccount { name, home })
         }
     }
 }
 
 /// The user of a login that names none.
 pub(crate) fn own_user() -> Option<String> {
-    super::variable("USER").or_else(|| Some(Account::own()?.name))
+    super::variable("USER").or_else(|| Some(OsAccount::own()?.name))
 }
 
 /// The text of a file that only its owner may read. `None` if there is no such file, or if other users can
 /// read it: the databases' own clients don't use such a file either. A warning says so.
-pub(crate) fn private(path: &Path, warnings: &mut Vec<String>) -> Option<String> {
+pub(crate) fn read_private(path: &Path, warnings: &mut Vec<String>) -> Option<String> {
     let about = std::fs::metadata(path).ok()?;
     if about.permissions().mode() & 0o077 != 0 {
         warnings.push(format!(
@@ -61,8 +61,8 @@ pub(crate) fn private(path: &Path, warnings: &mut Vec<String>) -> Option<String>
 }
 
 /// A file in the user's home directory.
-pub(crate) fn at_home(name: &str, variables: Variables<'_>) -> PathBuf {
-    let home = variables("HOME").or_else(|| Some(Account::own()?.home));
+pub(crate) fn at_home(name: &str, variables: VariableLookup<'_>) -> PathBuf {
+    let home = variables("HOME").or_else(|| Some(OsAccount::own()?.home));
     PathBuf::from(home.unwrap_or_default()).join(name)
 }
 

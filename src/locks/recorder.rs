@@ -1,22 +1,22 @@
 //! Reads the record of a lock's runs once, and writes it at the start and at the end of this process's run.
 
-use super::holder::Process;
-use super::runs::{Run, RunEnd, Runs, RunsError};
-use super::{Contender, Number};
+use super::holder::HolderProcess;
+use super::runs::{JobRun, JobRunEnd, RunHistoryRecord, RunsError};
+use super::{LockContender, LockToken};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 
-pub(crate) struct Recorder {
+pub(crate) struct RunRecorder {
     token: u64,
     began: Moment,
     /// The record as it was found, and the start of the run on the server's clock.
-    found: Option<(Runs, u64)>,
+    found: Option<(RunHistoryRecord, u64)>,
 }
 
-impl Recorder {
+impl RunRecorder {
     /// For a run that begins now. `None` for a pair, whose service keeps no record.
-    pub(crate) fn new(token: Number) -> Option<Recorder> {
-        Some(Recorder {
+    pub(crate) fn new(token: LockToken) -> Option<RunRecorder> {
+        Some(RunRecorder {
             token: token.as_integer()?,
             began: boot_now(),
             found: None,
@@ -26,7 +26,7 @@ impl Recorder {
     /// Records the start, or with an exit code the end. The end needs no recorded start. The call may be dropped.
     pub(crate) async fn record(
         &mut self,
-        lock: &mut dyn Contender,
+        lock: &mut dyn LockContender,
         exit_code: Option<u8>,
     ) -> Result<(), RunsError> {
         let elapsed_ms = || u64::try_from(boot_now().since(self.began).as_millis()).unwrap_or(0);
@@ -37,11 +37,11 @@ impl Recorder {
                 unread.insert((stored.runs(), stored.now_ms.saturating_sub(elapsed_ms())))
             }
         };
-        runs.add(Run {
+        runs.add(JobRun {
             token: self.token,
-            process: Process::own(),
+            process: HolderProcess::own(),
             started_ms: *started_ms,
-            end: exit_code.map(|exit_code| RunEnd {
+            end: exit_code.map(|exit_code| JobRunEnd {
                 ended_ms: *started_ms + elapsed_ms(),
                 exit_code,
             }),

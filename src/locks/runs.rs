@@ -5,30 +5,30 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Trouble;
-use super::holder::Process;
+use super::LockError;
+use super::holder::HolderProcess;
 
 /// The stored record. A later version may add members.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct Runs {
+pub(super) struct RunHistoryRecord {
     /// It may still go on.
-    pub(super) latest: Option<Run>,
-    pub(super) previous: Option<Run>,
-    pub(super) success: Option<Run>,
+    pub(super) latest: Option<JobRun>,
+    pub(super) previous: Option<JobRun>,
+    pub(super) success: Option<JobRun>,
 }
 
 /// One run of a job.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Run {
+pub(crate) struct JobRun {
     pub(crate) token: u64,
-    pub(crate) process: Process,
+    pub(crate) process: HolderProcess,
     pub(crate) started_ms: u64,
     /// `None` while it goes on, and for ever if `hold` was killed or could not reach the service.
-    pub(crate) end: Option<RunEnd>,
+    pub(crate) end: Option<JobRunEnd>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct RunEnd {
+pub(crate) struct JobRunEnd {
     pub(crate) ended_ms: u64,
     /// That of `hold`.
     pub(crate) exit_code: u8,
@@ -50,19 +50,19 @@ pub(crate) enum RunsError {
     #[error("{0}")]
     Denied(String),
     #[error(transparent)]
-    Trouble(#[from] Trouble),
+    Service(#[from] LockError),
 }
 
 impl StoredRuns {
     /// A text that no `hold` has written counts as none, and the next run replaces it.
-    pub(super) fn runs(&self) -> Runs {
+    pub(super) fn runs(&self) -> RunHistoryRecord {
         let text = self.text.as_deref().unwrap_or_default();
         serde_json::from_str(text).unwrap_or_default()
     }
 }
 
-impl Runs {
-    pub(super) fn add(&mut self, run: Run) {
+impl RunHistoryRecord {
+    pub(super) fn add(&mut self, run: JobRun) {
         if run.end.is_some_and(|end| end.exit_code == 0) {
             self.success = Some(run.clone());
         }

@@ -2,27 +2,27 @@
 
 use std::time::Duration;
 
-use super::holder::{Holder, Start};
-use super::runs::{Run, Runs, RunsError};
-use super::{Contender, Number, Trouble};
+use super::holder::{HolderSince, LockHolder};
+use super::runs::{JobRun, RunHistoryRecord, RunsError};
+use super::{LockContender, LockError, LockToken};
 
 /// What a service says about one lock.
-pub(crate) struct Status {
+pub(crate) struct LockStatus {
     /// `None` if the lock is free.
-    pub(crate) holder: Option<Holder>,
-    pub(crate) history: Result<History, RunsError>,
+    pub(crate) holder: Option<LockHolder>,
+    pub(crate) history: Result<RunHistory, RunsError>,
 }
 
 /// The runs that are over.
-pub(crate) struct History {
-    pub(crate) last_run: Option<Run>,
-    pub(crate) last_success: Option<Run>,
+pub(crate) struct RunHistory {
+    pub(crate) last_run: Option<JobRun>,
+    pub(crate) last_success: Option<JobRun>,
     /// The server's clock.
     now_ms: u64,
 }
 
-impl Status {
-    pub(crate) async fn read(lock: &mut dyn Contender) -> Result<Status, Trouble> {
+impl LockStatus {
+    pub(crate) async fn read(lock: &mut dyn LockContender) -> Result<LockStatus, LockError> {
         let mut holder = lock.describe_holder().await?;
         let mut stored = lock.load_runs().await;
         // A run that began between the two answers would look like one that has never ended.
@@ -41,25 +41,25 @@ impl Status {
                 break;
             }
         }
-        let history = stored.map(|stored| History::of(stored.runs(), stored.now_ms, holder.as_mut()));
-        Ok(Status { holder, history })
+        let history = stored.map(|stored| RunHistory::of(stored.runs(), stored.now_ms, holder.as_mut()));
+        Ok(LockStatus { holder, history })
     }
 }
 
-impl History {
+impl RunHistory {
     /// The holder gets what the record knows of it.
-    fn of(runs: Runs, now_ms: u64, holder: Option<&mut Holder>) -> History {
+    fn of(runs: RunHistoryRecord, now_ms: u64, holder: Option<&mut LockHolder>) -> RunHistory {
         let mut last_run = runs.latest;
         if let (Some(run), Some(holder)) = (&last_run, holder)
             && is_holder(run, Some(holder))
         {
             holder.process = Some(run.process.clone());
-            holder.start = Some(Start::Took(run.started_ms));
+            holder.start = Some(HolderSince::Acquired(run.started_ms));
             if run.end.is_none() {
                 last_run = runs.previous;
             }
         }
-        History {
+        RunHistory {
             last_run,
             last_success: runs.success,
             now_ms,
@@ -67,7 +67,7 @@ impl History {
     }
 
     /// Whether this holder only keeps the lock after its job, as for `--at-least`.
-    pub(crate) fn has_ended(&self, holder: &Holder) -> bool {
+    pub(crate) fn has_ended(&self, holder: &LockHolder) -> bool {
         self.last_run
             .as_ref()
             .is_some_and(|run| is_holder(run, Some(holder)))
@@ -80,8 +80,8 @@ impl History {
     }
 }
 
-fn is_holder(run: &Run, holder: Option<&Holder>) -> bool {
-    holder.is_some_and(|holder| holder.token == Some(Number::of(run.token)))
+fn is_holder(run: &JobRun, holder: Option<&LockHolder>) -> bool {
+    holder.is_some_and(|holder| holder.token == Some(LockToken::of(run.token)))
 }
 
 const READS_MAX: usize = 3;

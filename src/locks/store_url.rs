@@ -3,8 +3,8 @@
 use std::fmt;
 
 use super::{mysql, postgres};
-use crate::base::url::Parts;
-use crate::endpoint::lock_url::{Form, LockUrl};
+use crate::base::url::UrlParts;
+use crate::endpoint::lock_url::{LockUrl, LockUrlForm};
 
 /// The URL of one server. It is shown without its login and its options.
 pub struct StoreUrl<'u> {
@@ -19,11 +19,10 @@ impl<'u> StoreUrl<'u> {
     /// # Errors
     /// What is wrong with the URL. The text shows no part of it.
     pub fn read(text: &'u str, port: u16) -> Result<StoreUrl<'u>, String> {
-        let parts = Parts::split(text).ok_or(WRONG)?;
-        let mut url = LockUrl::with_options(parts, port, Form::Database).map_err(|_| WRONG)?;
+        let parts = UrlParts::split(text).ok_or(WRONG)?;
+        let mut url = LockUrl::with_options(parts, port, LockUrlForm::Database).map_err(|_| WRONG)?;
         url.is_of_store = true;
-        let is_one_server =
-            matches!(&url.written[..], [host] if !host.name.is_empty() && host.port.unwrap_or(port) != 0);
+        let is_one_server = matches!(&url.written_hosts[..], [host] if !host.name.is_empty() && host.port.unwrap_or(port) != 0);
         // After a password with a plain `/`, the rest of the password would be shown as the path.
         if !is_one_server || parts.has_late_login() {
             return Err(WRONG.into());
@@ -50,7 +49,7 @@ impl<'u> StoreUrl<'u> {
 
     /// The host without its port, as a certificate names it.
     pub fn server_name(&self) -> &str {
-        self.url.written[0].name.trim_matches(['[', ']'])
+        self.url.written_hosts[0].name.trim_matches(['[', ']'])
     }
 
     /// The decoded path without its first slash.
@@ -72,7 +71,11 @@ impl<'u> StoreUrl<'u> {
     ///
     /// # Errors
     /// The user is missing, or an option is wrong.
-    pub fn postgres(&self, tls: bool, warnings: &mut Vec<String>) -> Result<postgres::Server, String> {
+    pub fn postgres(
+        &self,
+        tls: bool,
+        warnings: &mut Vec<String>,
+    ) -> Result<postgres::PostgresConnector, String> {
         let mode = ("sslmode", if tls { "verify-full" } else { "disable" });
         postgres::server(&self.with_option(mode)?, warnings).map_err(|error| error.to_string())
     }

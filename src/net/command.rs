@@ -12,41 +12,41 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 /// The processes of the commands that run now. Only this module waits for these child processes.
-static ASKED: Mutex<Vec<u32>> = Mutex::new(Vec::new());
+static HELPER_PIDS: Mutex<Vec<u32>> = Mutex::new(Vec::new());
 
 /// The id of the command's process while the command runs, else 0. Of several, it is the last one that was
 /// started.
 #[must_use]
-pub fn asked() -> u32 {
-    ASKED.lock().last().copied().unwrap_or(0)
+pub fn helper_pid() -> u32 {
+    HELPER_PIDS.lock().last().copied().unwrap_or(0)
 }
 
 /// Whether this child process is one that only this module may wait for.
-pub(crate) fn is_asked(id: u32) -> bool {
-    ASKED.lock().contains(&id)
+pub(crate) fn is_helper(id: u32) -> bool {
+    HELPER_PIDS.lock().contains(&id)
 }
 
 /// Notes the process for as long as this value lives. A guard, since a question that takes too long is
 /// dropped in the middle.
-struct Asked {
+struct HelperProcess {
     process: Option<u32>,
     /// The process, until it has ended. It leads a group.
     running: Option<u32>,
 }
 
-impl Asked {
-    fn note(process: Option<u32>) -> Asked {
-        ASKED.lock().extend(process);
-        Asked {
+impl HelperProcess {
+    fn register(process: Option<u32>) -> HelperProcess {
+        HELPER_PIDS.lock().extend(process);
+        HelperProcess {
             process,
             running: process,
         }
     }
 }
 
-impl Drop for Asked {
+impl Drop for HelperProcess {
     fn drop(&mut self) {
-        ASKED.lock().retain(|id| Some(*id) != self.process);
+        HELPER_PIDS.lock().retain(|id| Some(*id) != self.process);
         if let Some(group) = self.running.and_then(|id| Pid::from_raw(id.cast_signed())) {
             // Else each question that hangs would leave its programs behind. The id is still taken, because
             // nobody has waited for the process.
@@ -73,7 +73,7 @@ pub(crate) async fn output_of(mut command: Command, bytes_max: u64) -> io::Resul
         });
     }
     let mut child = command.spawn()?;
-    let mut asked = Asked::note(child.id());
+    let mut helper = HelperProcess::register(child.id());
     let stdout = child.stdout.take().expect("the output is piped");
     let mut text = Vec::new();
     let mut output = stdout.take(bytes_max);
@@ -81,13 +81,13 @@ pub(crate) async fn output_of(mut command: Command, bytes_max: u64) -> io::Resul
     let status = tokio::select! {
         _read = &mut reading => child.wait().await,
         status = child.wait() => {
-            asked.running = None;
+            helper.running = None;
             // Processes that the command has started may keep the output open.
             let _or_enough_came = timeout(OUTPUT_WITHIN, reading).await;
             status
         }
     };
-    asked.running = None;
+    helper.running = None;
     status.map(|status| (status, text))
 }
 

@@ -15,11 +15,11 @@ use super::race::staggered;
 /// How long an address is tried alone.
 const HEAD_START_MAX: Duration = Duration::from_millis(250);
 /// Callers of [`dial`] wait at least so long.
-const PATIENCE_MIN: Duration = Duration::from_secs(1);
+const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// Connects to one of the addresses of a name. The caller has to limit the time.
 pub(crate) async fn dial(name: impl ToSocketAddrs) -> io::Result<TcpStream> {
-    dial_with(name, PATIENCE_MIN, TcpStream::connect).await
+    dial_with(name, TIMEOUT_MIN, TcpStream::connect).await
 }
 
 /// As [`dial`], for a caller that sends at once. The last packet of TCP's handshake waits for these bytes, so the peer
@@ -33,22 +33,22 @@ pub(crate) async fn dial_to_send(name: impl ToSocketAddrs) -> io::Result<TcpStre
         let _best_effort = SockRef::from(&socket).set_tcp_quickack(false);
         socket.connect(address).await
     };
-    dial_with(name, PATIENCE_MIN, attempt).await
+    dial_with(name, TIMEOUT_MIN, attempt).await
 }
 
 /// Does `attempt` with the addresses of a name, in their order, until one succeeds. The other attempts are
 /// then dropped. If all fail, the result is the last error.
 ///
-/// All attempts start within the first half of `patience`. The caller has to limit the time.
+/// All attempts start within the first half of `timeout`. The caller has to limit the time.
 pub(crate) async fn dial_with<T, E: From<io::Error>, F: Future<Output = Result<T, E>>>(
     name: impl ToSocketAddrs,
-    patience: Duration,
+    timeout: Duration,
     attempt: impl Fn(SocketAddr) -> F,
 ) -> Result<T, E> {
     let began = Instant::now();
     let addresses: Vec<_> = lookup_host(name).await?.collect();
     let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX).max(1);
-    let head_start = (patience.saturating_sub(began.elapsed()) / 2 / count).min(HEAD_START_MAX);
+    let head_start = (timeout.saturating_sub(began.elapsed()) / 2 / count).min(HEAD_START_MAX);
     let no_address = || io::Error::new(io::ErrorKind::NotFound, "the name has no address").into();
     let ended = staggered(addresses, head_start, attempt).await;
     ended.map_err(|mut errors| errors.pop().unwrap_or_else(no_address))
@@ -68,7 +68,7 @@ mod tests {
 
     /// Each address answers after so many milliseconds, and accepts or refuses. Gives the number of the
     /// address that has won, and the milliseconds until then.
-    async fn race(patience_ms: u64, addresses: &[(u64, bool)]) -> io::Result<(u16, u128)> {
+    async fn race(timeout_ms: u64, addresses: &[(u64, bool)]) -> io::Result<(u16, u128)> {
         let named: Vec<SocketAddr> = (0..addresses.len() as u16)
             .map(|port| ([127, 0, 0, 1], port).into())
             .collect();
@@ -78,8 +78,8 @@ mod tests {
             let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
             accepts.then_some(address.port()).ok_or_else(refused)
         };
-        let (began, patience) = (Instant::now(), Duration::from_millis(patience_ms));
-        let winner = timeout(patience, dial_with(&named[..], patience, attempt)).await??;
+        let (began, time_limit) = (Instant::now(), Duration::from_millis(timeout_ms));
+        let winner = timeout(time_limit, dial_with(&named[..], time_limit, attempt)).await??;
         Ok((winner, began.elapsed().as_millis()))
     }
 

@@ -7,38 +7,38 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::{Io, Stream, TcpInfo};
-use crate::base::Buf;
+use super::{NetStream, StreamTransport, TcpInfo};
+use crate::base::ByteBuf;
 
 /// A stream, and bytes that were read from it before.
 #[derive(Debug)]
-pub struct Duplex {
-    stream: Stream,
-    inbox: Buf,
+pub struct AsyncIoAdapter {
+    stream: NetStream,
+    inbox: ByteBuf,
 }
 
-impl Duplex {
+impl AsyncIoAdapter {
     /// The reader gets the bytes in `inbox` first.
     #[must_use]
-    pub fn new(stream: Stream, inbox: Buf) -> Duplex {
-        Duplex { stream, inbox }
+    pub fn new(stream: NetStream, inbox: ByteBuf) -> AsyncIoAdapter {
+        AsyncIoAdapter { stream, inbox }
     }
 
-    /// See [`Stream::tcp_info`].
+    /// See [`NetStream::tcp_info`].
     pub(crate) fn tcp_info(&self) -> Option<TcpInfo> {
         self.stream.tcp_info()
     }
 
     /// The stream alone. Bytes that were read and not taken are thrown away.
     #[must_use]
-    pub fn into_stream(self) -> Stream {
+    pub fn into_stream(self) -> NetStream {
         self.stream
     }
 }
 
-impl AsyncRead for Duplex {
+impl AsyncRead for AsyncIoAdapter {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Duplex { stream, inbox } = self.get_mut();
+        let AsyncIoAdapter { stream, inbox } = self.get_mut();
         loop {
             if !inbox.is_empty() {
                 let taken = inbox.len().min(out.remaining());
@@ -46,7 +46,7 @@ impl AsyncRead for Duplex {
                 inbox.consume(taken);
                 return Poll::Ready(Ok(()));
             }
-            if let Io::Tcp(socket) = &mut stream.io {
+            if let StreamTransport::Tcp(socket) = &mut stream.io {
                 // Without a copy in between.
                 return Pin::new(socket).poll_read(cx, out);
             }
@@ -65,13 +65,13 @@ impl AsyncRead for Duplex {
     }
 }
 
-impl AsyncWrite for Duplex {
+impl AsyncWrite for AsyncIoAdapter {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let stream = &mut self.get_mut().stream;
         loop {
             let wrote = match &mut stream.io {
-                Io::Tls(session) => session.try_buffer(bytes),
-                Io::Tcp(_) | Io::Unix(_) => stream.try_write(bytes),
+                StreamTransport::Tls(session) => session.try_buffer(bytes),
+                StreamTransport::Tcp(_) | StreamTransport::Unix(_) => stream.try_write(bytes),
             };
             match wrote {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -84,8 +84,8 @@ impl AsyncWrite for Duplex {
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().stream.io {
-            Io::Tls(session) => session.poll_flush(cx).map_err(|error| session.cause_of(error)),
-            Io::Tcp(_) | Io::Unix(_) => Poll::Ready(Ok(())),
+            StreamTransport::Tls(session) => session.poll_flush(cx).map_err(|error| session.cause_of(error)),
+            StreamTransport::Tcp(_) | StreamTransport::Unix(_) => Poll::Ready(Ok(())),
         }
     }
 

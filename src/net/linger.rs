@@ -6,7 +6,7 @@ use std::io;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use super::{Alarm, Stream};
+use super::{DeadlineTimer, NetStream};
 use crate::base::buf::BUF_MAX;
 
 /// How long a client may go on sending.
@@ -15,12 +15,12 @@ const TOTAL: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_secs(5);
 
 /// Closes the connection once the client has ended its side too, or after 30 s.
-pub async fn close(stream: Stream, alarm: &mut Alarm) {
+pub async fn close(stream: NetStream, alarm: &mut DeadlineTimer) {
     close_within(stream, alarm, TOTAL).await;
 }
 
 /// The same, for no longer than `total`.
-pub async fn close_within(mut stream: Stream, alarm: &mut Alarm, total: Duration) {
+pub async fn close_within(mut stream: NetStream, alarm: &mut DeadlineTimer, total: Duration) {
     if stream.end_writes().is_err() {
         return;
     }

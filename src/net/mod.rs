@@ -2,21 +2,21 @@
 //! read or write without waiting. No written byte is buffered here, because the caller would take it for
 //! sent.
 
-mod alarm;
-mod ask;
 pub(crate) mod command;
 mod dial;
 mod duplex;
+mod http_client;
 pub mod linger;
 pub(crate) mod race;
-mod session;
 mod slow_reader;
 mod splice_pipe;
 mod syscalls;
 pub(crate) mod task;
 mod tcp_info;
+mod timer;
 mod tls;
 mod tls_failure;
+mod tls_session;
 mod window;
 
 use std::future::{pending, poll_fn};
@@ -33,30 +33,33 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::io::Interest;
 use tokio::net::{TcpStream, UnixStream};
 
-pub use self::alarm::Alarm;
-pub(crate) use self::ask::HttpClient;
-pub use self::ask::ask;
 pub(crate) use self::dial::{dial, dial_to_send, dial_with};
-pub use self::duplex::Duplex;
-pub use self::session::Session;
+pub use self::duplex::AsyncIoAdapter;
+pub(crate) use self::http_client::HttpClient;
+pub use self::http_client::send_request;
 pub(crate) use self::slow_reader::SlowReader;
 pub use self::splice_pipe::{SplicePipe, limit_splice_pipes};
 pub(crate) use self::tcp_info::TcpInfo;
-pub(crate) use self::tls::{Check, Checked, Like, as_libpq, names, system_authorities};
+pub use self::timer::DeadlineTimer;
+pub(crate) use self::tls::{CertRules, CertVerifier, VerifyLevel, as_libpq, names, system_authorities};
 pub use self::tls::{
-    ClientFiles, ClientTls, Contents, FromFiles, Refreshed, ServerFiles, ServerTls, Unfit, Watched,
+    ClientTls, ClientTlsFiles, FileContents, FromFiles, RefreshOutcome, ServerTls, ServerTlsFiles,
+    TlsFileError, WatchedFiles,
 };
 pub(crate) use self::tls_failure::{FailureSlot, TlsFailure};
-use self::window::Window;
+pub use self::tls_session::TlsSession;
+use self::window::ReceiveWindow;
 use crate::base::buf::BUF_MAX;
-use crate::base::{Buf, ClientCert};
+use crate::base::{ByteBuf, ClientCert};
+#[doc(hidden)]
+pub use crate::released::names::net::*;
 
 /// A connection.
 #[derive(Debug)]
-pub struct Stream {
-    io: Io,
+pub struct NetStream {
+    io: StreamTransport,
     /// Set while writes keep to the peer's receive window.
-    window: Option<Box<Window>>,
+    window: Option<Box<ReceiveWindow>>,
 }
 
 /// How long a half-closed client may still wait for its turn. It is long enough for a new holder's first
@@ -64,42 +67,42 @@ pub struct Stream {
 const HALF_CLOSED_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-enum Io {
+enum StreamTransport {
     Tcp(TcpStream),
     Unix(UnixStream),
     /// Boxed: most connections are plain, and idle ones should be small.
-    Tls(Box<Session>),
+    Tls(Box<TlsSession>),
 }
 
-impl Stream {
+impl NetStream {
     /// Over TCP.
     #[must_use]
-    pub fn tcp(socket: TcpStream) -> Stream {
-        Stream::of(Io::Tcp(socket))
+    pub fn tcp(socket: TcpStream) -> NetStream {
+        NetStream::of(StreamTransport::Tcp(socket))
     }
 
     /// Over a Unix socket.
     #[must_use]
-    pub fn unix(socket: UnixStream) -> Stream {
-        Stream::of(Io::Unix(socket))
+    pub fn unix(socket: UnixStream) -> NetStream {
+        NetStream::of(StreamTransport::Unix(socket))
     }
 
     /// TLS over TCP.
     #[must_use]
-    pub fn tls(session: Session) -> Stream {
-        Stream::of(Io::Tls(Box::new(session)))
+    pub fn tls(session: TlsSession) -> NetStream {
+        NetStream::of(StreamTransport::Tls(Box::new(session)))
     }
 
-    fn of(io: Io) -> Stream {
-        Stream { io, window: None }
+    fn of(io: StreamTransport) -> NetStream {
+        NetStream { io, window: None }
     }
 
     /// The state of TLS; `None` without TLS.
     #[must_use]
     pub fn secured(&self) -> Option<&rustls::CommonState> {
         match &self.io {
-            Io::Tls(session) => Some(session.state()),
-            Io::Tcp(_) | Io::Unix(_) => None,
+            StreamTransport::Tls(session) => Some(session.state()),
+            StreamTransport::Tcp(_) | StreamTransport::Unix(_) => None,
         }
     }
 
@@ -114,8 +117,8 @@ impl Stream {
     /// side. If the caller gives up the wait, no byte is lost.
     ///
     /// # Errors
-    /// As [`Stream::try_read`], without `WouldBlock`.
-    pub async fn read(&mut self, buf: &mut Buf) -> io::Result<usize> {
+    /// As [`NetStream::try_read`], without `WouldBlock`.
+    pub async fn read(&mut self, buf: &mut ByteBuf) -> io::Result<usize> {
         loop {
             match self.try_read(buf, usize::MAX) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -131,7 +134,7 @@ impl Stream {
     ///
     /// # Errors
     /// Those of the socket, and `UnexpectedEof` if the peer ends its side before.
-    pub async fn fill<'b>(&mut self, buf: &'b mut Buf, len: usize) -> io::Result<&'b [u8]> {
+    pub async fn fill<'b>(&mut self, buf: &'b mut ByteBuf, len: usize) -> io::Result<&'b [u8]> {
         while buf.len() < len {
             poll_fn(|cx| self.poll_read_ready(cx)).await;
             match self.try_read(buf, len - buf.len()) {
@@ -162,22 +165,22 @@ impl Stream {
     /// Why a write has failed.
     fn cause_of(&mut self, error: io::Error) -> io::Error {
         match &mut self.io {
-            Io::Tls(session) => session.cause_of(error),
-            Io::Tcp(_) | Io::Unix(_) => error,
+            StreamTransport::Tls(session) => session.cause_of(error),
+            StreamTransport::Tcp(_) | StreamTransport::Unix(_) => error,
         }
     }
 
     /// The place where a later failure of TLS to a server is noted.
     pub(crate) fn failure_slot(&mut self) -> FailureSlot {
         match &mut self.io {
-            Io::Tls(session) => session.failure_slot(),
-            Io::Tcp(_) | Io::Unix(_) => FailureSlot::default(),
+            StreamTransport::Tls(session) => session.failure_slot(),
+            StreamTransport::Tcp(_) | StreamTransport::Unix(_) => FailureSlot::default(),
         }
     }
 
     /// Waits for the peer's next byte, and tells whether it begins a TLS handshake. The byte is not read.
     pub async fn begins_with_tls(&self) -> bool {
-        let (Io::Tcp(socket), mut first) = (&self.io, [0]) else {
+        let (StreamTransport::Tcp(socket), mut first) = (&self.io, [0]) else {
             return false;
         };
         socket.peek(&mut first).await.is_ok() && first == [0x16]
@@ -194,8 +197,8 @@ impl Stream {
     #[must_use]
     pub fn into_tcp(self) -> Option<TcpStream> {
         match self.io {
-            Io::Tcp(socket) => Some(socket),
-            Io::Unix(_) | Io::Tls(_) => None,
+            StreamTransport::Tcp(socket) => Some(socket),
+            StreamTransport::Unix(_) | StreamTransport::Tls(_) => None,
         }
     }
 
@@ -208,7 +211,7 @@ impl Stream {
     /// Whether it is a Unix socket, or its peer has a loopback address.
     pub(crate) fn is_local(&self) -> bool {
         let is_loopback = |peer: SocketAddr| peer.ip().to_canonical().is_loopback();
-        matches!(self.io, Io::Unix(_)) || self.peer_address().is_some_and(is_loopback)
+        matches!(self.io, StreamTransport::Unix(_)) || self.peer_address().is_some_and(is_loopback)
     }
 
     /// The address to which the peer has connected; `None` for a Unix socket.
@@ -221,17 +224,17 @@ impl Stream {
     /// # Errors
     /// Those of the socket, `WouldBlock` among them; `UnexpectedEof` where the connection ended without TLS's
     /// own end: somebody on the way may have cut it off.
-    pub fn try_read(&mut self, buf: &mut Buf, max: usize) -> io::Result<usize> {
+    pub fn try_read(&mut self, buf: &mut ByteBuf, max: usize) -> io::Result<usize> {
         match &mut self.io {
-            Io::Tcp(socket) => {
+            StreamTransport::Tcp(socket) => {
                 let (end, room) = buf.room(BUF_MAX);
                 syscalls::recv(socket, end, room.min(max))
             }
-            Io::Unix(socket) => {
+            StreamTransport::Unix(socket) => {
                 let (end, room) = buf.room(BUF_MAX);
                 socket.try_read_buf(&mut end.limit(room.min(max)))
             }
-            Io::Tls(session) => session.try_read(buf, max),
+            StreamTransport::Tls(session) => session.try_read(buf, max),
         }
     }
 
@@ -244,20 +247,20 @@ impl Stream {
     pub fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let window = self.window.as_deref();
         match &mut self.io {
-            Io::Tcp(socket) => Window::send(window, socket, bytes.len(), |len| {
+            StreamTransport::Tcp(socket) => ReceiveWindow::send(window, socket, bytes.len(), |len| {
                 syscalls::send(socket, &bytes[..len])
             }),
-            Io::Unix(socket) => socket.try_write(bytes),
-            Io::Tls(session) => session.try_write_within(bytes, window),
+            StreamTransport::Unix(socket) => socket.try_write(bytes),
+            StreamTransport::Tls(session) => session.try_write_within(bytes, window),
         }
     }
 
     /// Ready if a read would give something: bytes, an end, or an error.
     pub fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
         match &self.io {
-            Io::Tcp(socket) => socket.poll_read_ready(cx).map(drop),
-            Io::Unix(socket) => socket.poll_read_ready(cx).map(drop),
-            Io::Tls(session) => session.poll_read_ready(cx),
+            StreamTransport::Tcp(socket) => socket.poll_read_ready(cx).map(drop),
+            StreamTransport::Unix(socket) => socket.poll_read_ready(cx).map(drop),
+            StreamTransport::Tls(session) => session.poll_read_ready(cx),
         }
     }
 
@@ -297,9 +300,9 @@ impl Stream {
             ready!(window.poll_room(socket, cx));
         }
         match &self.io {
-            Io::Tcp(socket) => socket.poll_write_ready(cx).map(drop),
-            Io::Unix(socket) => socket.poll_write_ready(cx).map(drop),
-            Io::Tls(session) => session.poll_write_ready(cx),
+            StreamTransport::Tcp(socket) => socket.poll_write_ready(cx).map(drop),
+            StreamTransport::Unix(socket) => socket.poll_write_ready(cx).map(drop),
+            StreamTransport::Tls(session) => session.poll_write_ready(cx),
         }
     }
 
@@ -309,17 +312,17 @@ impl Stream {
     #[must_use]
     pub fn sealed(&self) -> usize {
         match &self.io {
-            Io::Tls(session) => session.sealed(),
-            Io::Tcp(_) | Io::Unix(_) => 0,
+            StreamTransport::Tls(session) => session.sealed(),
+            StreamTransport::Tcp(_) | StreamTransport::Unix(_) => 0,
         }
     }
 
-    /// Shortens a write, so that the peer can read none of its bytes that [`Stream::try_write`] has not reported as taken.
+    /// Shortens a write, so that the peer can read none of its bytes that [`NetStream::try_write`] has not reported as taken.
     #[inline]
     pub(crate) fn exact_len(&self, len: usize) -> usize {
         match &self.io {
-            Io::Tls(_) => len.min(session::RECORD_MAX),
-            Io::Tcp(_) | Io::Unix(_) => len,
+            StreamTransport::Tls(_) => len.min(tls_session::RECORD_MAX),
+            StreamTransport::Tcp(_) | StreamTransport::Unix(_) => len,
         }
     }
 
@@ -327,9 +330,9 @@ impl Stream {
     /// with `ask_kernel`.
     pub fn is_silent(&mut self, ask_kernel: bool) -> bool {
         let read = match &mut self.io {
-            Io::Tcp(socket) => socket.try_read(&mut [0]),
-            Io::Unix(socket) => socket.try_read(&mut [0]),
-            Io::Tls(session) => return session.is_silent(ask_kernel),
+            StreamTransport::Tcp(socket) => socket.try_read(&mut [0]),
+            StreamTransport::Unix(socket) => socket.try_read(&mut [0]),
+            StreamTransport::Tls(session) => return session.is_silent(ask_kernel),
         };
         let blocks =
             |read: io::Result<usize>| read.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
@@ -341,8 +344,8 @@ impl Stream {
     /// # Errors
     /// Those of the socket: then the peer sees a reset.
     pub fn end_writes(&mut self) -> io::Result<()> {
-        if let Io::Tls(session) = &mut self.io {
-            session.say_goodbye();
+        if let StreamTransport::Tls(session) = &mut self.io {
+            session.send_close_notify();
         }
         self.socket().shutdown(Shutdown::Write)
     }
@@ -354,32 +357,32 @@ impl Stream {
     pub fn try_discard(&mut self, waste: &mut Vec<u8>) -> io::Result<usize> {
         waste.clear();
         match &self.io {
-            Io::Tcp(socket) => socket.try_read_buf(waste),
-            Io::Unix(socket) => socket.try_read_buf(waste),
-            Io::Tls(session) => session.socket().try_read_buf(waste),
+            StreamTransport::Tcp(socket) => socket.try_read_buf(waste),
+            StreamTransport::Unix(socket) => socket.try_read_buf(waste),
+            StreamTransport::Tls(session) => session.socket().try_read_buf(waste),
         }
     }
 
-    /// Ready if [`Stream::try_discard`] would give something.
+    /// Ready if [`NetStream::try_discard`] would give something.
     pub fn poll_discard_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
         match &self.io {
-            Io::Tls(session) => session.socket().poll_read_ready(cx).map(drop),
-            Io::Tcp(_) | Io::Unix(_) => self.poll_read_ready(cx),
+            StreamTransport::Tls(session) => session.socket().poll_read_ready(cx).map(drop),
+            StreamTransport::Tcp(_) | StreamTransport::Unix(_) => self.poll_read_ready(cx),
         }
     }
 
     /// With `resting`, dropping it from now on is an end in order, and with TLS the peer is told. Between two
     /// requests that is right.
     pub fn rest(&mut self, resting: bool) {
-        if let Io::Tls(session) = &mut self.io {
+        if let StreamTransport::Tls(session) = &mut self.io {
             session.rest(resting);
         }
     }
 
     /// Closes in order. With TLS the peer is told that it has got everything.
     pub fn close(mut self) {
-        if let Io::Tls(session) = &mut self.io {
-            session.say_goodbye();
+        if let StreamTransport::Tls(session) = &mut self.io {
+            session.send_close_notify();
         }
     }
 
@@ -428,11 +431,11 @@ impl Stream {
     /// one of them is not acknowledged within `timeout`, even while this process is stopped.
     pub(crate) fn keep_to_window(&mut self, timeout: Duration) {
         if self.window.is_none() && self.tcp_socket().is_some() {
-            self.window = Some(Box::new(Window::new(timeout)));
+            self.window = Some(Box::new(ReceiveWindow::new(timeout)));
         }
     }
 
-    /// Undoes [`Stream::keep_to_window`] if the next write would have to wait because of it.
+    /// Undoes [`NetStream::keep_to_window`] if the next write would have to wait because of it.
     #[inline]
     pub(crate) fn leave_full_window(&mut self) {
         if let (Some(window), Some(socket)) = (&self.window, self.tcp_socket())
@@ -459,17 +462,17 @@ impl Stream {
     /// The socket of TCP, also under TLS.
     pub(crate) fn tcp_socket(&self) -> Option<&TcpStream> {
         match &self.io {
-            Io::Tcp(socket) => Some(socket),
-            Io::Tls(session) => Some(session.socket()),
-            Io::Unix(_) => None,
+            StreamTransport::Tcp(socket) => Some(socket),
+            StreamTransport::Tls(session) => Some(session.socket()),
+            StreamTransport::Unix(_) => None,
         }
     }
 
     fn socket(&self) -> SockRef<'_> {
         match &self.io {
-            Io::Tcp(socket) => socket.into(),
-            Io::Unix(socket) => socket.into(),
-            Io::Tls(session) => session.socket().into(),
+            StreamTransport::Tcp(socket) => socket.into(),
+            StreamTransport::Unix(socket) => socket.into(),
+            StreamTransport::Tls(session) => session.socket().into(),
         }
     }
 }

@@ -9,9 +9,9 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 /// The attempts that are running, oldest first, each with the caller's key.
-pub(crate) struct Race<K, F>(pub(crate) Vec<(K, Pin<Box<F>>)>);
+pub(crate) struct AttemptRace<K, F>(pub(crate) Vec<(K, Pin<Box<F>>)>);
 
-impl<K, F: Future> Race<K, F> {
+impl<K, F: Future> AttemptRace<K, F> {
     /// Removes the first attempt that ends, and gives its result. `None` if the deadline comes first.
     pub(crate) async fn next_ended(&mut self, deadline: Option<Instant>) -> Option<(K, F::Output)> {
         let ended = poll_fn(|cx| {
@@ -36,7 +36,7 @@ pub(crate) async fn staggered<C, T, E, F: Future<Output = Result<T, E>>>(
     head_start: Duration,
     attempt: impl Fn(C) -> F,
 ) -> Result<T, Vec<E>> {
-    let (mut untried, mut race, mut errors) = (candidates.into_iter(), Race(Vec::new()), Vec::new());
+    let (mut untried, mut race, mut errors) = (candidates.into_iter(), AttemptRace(Vec::new()), Vec::new());
     loop {
         match untried.next() {
             Some(candidate) => race.0.push(((), Box::pin(attempt(candidate)))),

@@ -22,10 +22,10 @@ const TIMEOUTS_MAX: f64 = 10.0;
 /// The extension of one timeout. Wait until [`SlowReader::deadline`], and then ask whether the peer still reads. If
 /// so, the deadline has moved. Without a [`TcpInfo`], as for a Unix socket, it never moves.
 #[derive(Debug, Default)]
-pub(crate) struct SlowReader(Option<Box<Seen>>);
+pub(crate) struct SlowReader(Option<Box<ReadProgress>>);
 
 #[derive(Debug)]
-struct Seen {
+struct ReadProgress {
     /// How many bytes the peer had acknowledged at the last question.
     acknowledged: u64,
     /// When it had got the last of them.
@@ -49,7 +49,7 @@ impl SlowReader {
     /// Whether a client has taken bytes within `timeout`, or may still be reading earlier ones while more wait for it.
     pub(crate) fn client_reads(&mut self, info: Option<TcpInfo>, timeout: Duration) -> bool {
         info.is_some_and(|info| match info.has_queue() {
-            true => self.extend(&info, None, patience(&info, timeout)),
+            true => self.extend(&info, None, extended_timeout(&info, timeout)),
             false => self.extend(&info, None, timeout),
         })
     }
@@ -64,13 +64,13 @@ impl SlowReader {
     ) -> bool {
         info.is_some_and(|info| {
             let since = (info.unsent == 0).then_some(moved_at);
-            self.extend(&info, since, patience(&info, timeout))
+            self.extend(&info, since, extended_timeout(&info, timeout))
         })
     }
 
-    /// `patience` counts from `since`, or else from the last bytes that the peer has taken.
+    /// `limit` counts from `since`, or else from the last bytes that the peer has taken.
     #[cold]
-    fn extend(&mut self, info: &TcpInfo, since: Option<Instant>, patience: Duration) -> bool {
+    fn extend(&mut self, info: &TcpInfo, since: Option<Instant>, limit: Duration) -> bool {
         let now = Instant::now();
         let taken_at = match &self.0 {
             // The kernel's times alone would also count repetitions and probes.
@@ -80,8 +80,8 @@ impl SlowReader {
         let Some(taken_at) = taken_at.filter(|_| info.is_alive) else {
             return false;
         };
-        let deadline = since.unwrap_or(taken_at) + patience;
-        self.0 = Some(Box::new(Seen {
+        let deadline = since.unwrap_or(taken_at) + limit;
+        self.0 = Some(Box::new(ReadProgress {
             acknowledged: info.acknowledged,
             taken_at,
             deadline,
@@ -90,7 +90,7 @@ impl SlowReader {
     }
 }
 
-fn patience(info: &TcpInfo, timeout: Duration) -> Duration {
+fn extended_timeout(info: &TcpInfo, timeout: Duration) -> Duration {
     timeout.mul_f64((info.acknowledged as f64 / BYTES_PER_TIMEOUT).clamp(1.0, TIMEOUTS_MAX))
 }
 

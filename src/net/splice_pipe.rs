@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_setpipe_size, pipe_with, splice};
 use tokio::io::Interest;
 
-use super::{Io, Stream, Window};
+use super::{NetStream, ReceiveWindow, StreamTransport};
 
 /// The size of a pipe. A larger one would hardly be faster, and a cut would throw more bytes away.
 const PIPE_BYTES: usize = 256 * 1024;
@@ -36,9 +36,9 @@ pub fn limit_splice_pipes(pipes_max: usize) {
 /// A pipe, and how many bytes are in it.
 #[derive(Debug)]
 pub struct SplicePipe {
-    _counted: Counted,
-    exit: OwnedFd,
-    entrance: OwnedFd,
+    _permit: PipePermit,
+    read_end: OwnedFd,
+    write_end: OwnedFd,
     held: usize,
 }
 
@@ -46,21 +46,21 @@ impl SplicePipe {
     /// A pipe between these two. `None` if one of them is not plain TCP, or if the system has no pipe that is
     /// large enough.
     #[must_use]
-    pub fn between(from: &Stream, to: &Stream) -> Option<SplicePipe> {
-        let (Io::Tcp(_), Io::Tcp(_)) = (&from.io, &to.io) else {
+    pub fn between(from: &NetStream, to: &NetStream) -> Option<SplicePipe> {
+        let (StreamTransport::Tcp(_), StreamTransport::Tcp(_)) = (&from.io, &to.io) else {
             return None;
         };
         if let Some(spare) = SPARE.with_borrow_mut(Vec::pop) {
             return Some(spare);
         }
-        let counted = Counted::one()?;
-        let (exit, entrance) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).ok()?;
+        let permit = PipePermit::acquire()?;
+        let (read_end, write_end) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).ok()?;
         // A user with many pipes gets only small ones from the kernel. A buffer is better then.
-        fcntl_setpipe_size(&entrance, PIPE_BYTES).ok()?;
+        fcntl_setpipe_size(&write_end, PIPE_BYTES).ok()?;
         Some(SplicePipe {
-            _counted: counted,
-            exit,
-            entrance,
+            _permit: permit,
+            read_end,
+            write_end,
             held: 0,
         })
     }
@@ -90,16 +90,16 @@ impl SplicePipe {
     ///
     /// # Errors
     /// Those of the socket, `WouldBlock` among them.
-    pub fn fill(&mut self, from: &Stream, max: usize) -> io::Result<usize> {
+    pub fn fill(&mut self, from: &NetStream, max: usize) -> io::Result<usize> {
         debug_assert!(self.is_empty(), "a full pipe can't be told from a silent peer");
-        let read = moved(from, Interest::READABLE, |socket| {
+        let read = try_splice(from, Interest::READABLE, |socket| {
             let max = PIPE_BYTES.min(max);
-            match splice(socket, None, &self.entrance, None, max, SpliceFlags::NONBLOCK) {
+            match splice(socket, None, &self.write_end, None, max, SpliceFlags::NONBLOCK) {
                 // `splice` also stops at an urgent byte of TCP. Only a plain read gets past it.
                 Ok(0) | Err(Errno::AGAIN) => {
                     let mut byte = [0];
                     let len = rustix::io::read(socket, &mut byte)?;
-                    rustix::io::write(&self.entrance, &byte[..len])
+                    rustix::io::write(&self.write_end, &byte[..len])
                 }
                 spliced => spliced,
             }
@@ -112,11 +112,11 @@ impl SplicePipe {
     ///
     /// # Errors
     /// Those of the socket, `WouldBlock` among them.
-    pub fn pour(&mut self, to: &Stream) -> io::Result<usize> {
+    pub fn pour(&mut self, to: &NetStream) -> io::Result<usize> {
         let socket = to.tcp_socket().ok_or(io::ErrorKind::Unsupported)?;
-        let taken = Window::send(to.window.as_deref(), socket, self.held, |len| {
-            moved(to, Interest::WRITABLE, |socket| {
-                splice(&self.exit, None, socket, None, len, SpliceFlags::NONBLOCK)
+        let taken = ReceiveWindow::send(to.window.as_deref(), socket, self.held, |len| {
+            try_splice(to, Interest::WRITABLE, |socket| {
+                splice(&self.read_end, None, socket, None, len, SpliceFlags::NONBLOCK)
             })
         })?;
         debug_assert!(taken <= self.held);
@@ -127,33 +127,33 @@ impl SplicePipe {
 
 /// The place of one pipe among the counted ones.
 #[derive(Debug)]
-struct Counted;
+struct PipePermit;
 
-impl Counted {
-    fn one() -> Option<Counted> {
+impl PipePermit {
+    fn acquire() -> Option<PipePermit> {
         // Relaxed: the number protects no other data.
         let pipes_max = PIPES_MAX.load(Ordering::Relaxed);
         let room = |open: usize| (open < pipes_max).then_some(open + 1);
         PIPES
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, room)
             .ok()
-            .map(|_| Counted)
+            .map(|_| PipePermit)
     }
 }
 
-impl Drop for Counted {
+impl Drop for PipePermit {
     fn drop(&mut self) {
         PIPES.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// One system call on a socket, if the runtime takes it for ready.
-fn moved(
-    stream: &Stream,
+fn try_splice(
+    stream: &NetStream,
     interest: Interest,
     splice: impl FnOnce(BorrowedFd<'_>) -> rustix::io::Result<usize>,
 ) -> io::Result<usize> {
-    let Io::Tcp(socket) = &stream.io else {
+    let StreamTransport::Tcp(socket) = &stream.io else {
         return Err(io::ErrorKind::Unsupported.into());
     };
     socket.try_io(interest, || splice(socket.as_fd()).map_err(io::Error::from))

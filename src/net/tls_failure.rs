@@ -16,7 +16,7 @@ pub(crate) type FailureSlot = Arc<OnceLock<TlsFailure>>;
 /// The cause and the cure for a certificate that one of our own checks has refused.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct Refusal(pub(super) String);
+pub(super) struct CertificateRefusal(pub(super) String);
 
 impl TlsFailure {
     /// Whether one side has refused the other's certificate, or has got none.
@@ -41,8 +41,10 @@ impl TlsFailure {
 impl fmt::Display for TlsFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let error = &self.0;
-        let cure = match error {
-            Error::InvalidCertificate(CertificateError::Other(cause)) if cause.0.is::<Refusal>() => {
+        let hint = match error {
+            Error::InvalidCertificate(CertificateError::Other(cause))
+                if cause.0.is::<CertificateRefusal>() =>
+            {
                 return write!(f, "invalid peer certificate: {}", cause.0);
             }
             Error::InvalidCertificate(cause) => Some(about_its_certificate(cause)),
@@ -67,7 +69,7 @@ impl fmt::Display for TlsFailure {
             _ => None,
         };
         write!(f, "{error}")?;
-        cure.map_or(Ok(()), |cure| write!(f, "; {cure}"))
+        hint.map_or(Ok(()), |hint| write!(f, "; {hint}"))
     }
 }
 

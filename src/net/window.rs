@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 
-use super::Alarm;
+use super::DeadlineTimer;
 use super::tcp_info::{TcpInfo, queued};
 
 /// The kernel has no event for a window that opens, so a writer that waits asks again and again. The pause
@@ -25,10 +25,10 @@ const PROBES_AFTER: Duration = Duration::from_millis(100);
 
 /// The peer's receive window, as far as it is known. Only one task uses it, so the lock is always free.
 #[derive(Debug)]
-pub(super) struct Window(Mutex<Known>);
+pub(super) struct ReceiveWindow(Mutex<WindowState>);
 
 #[derive(Debug)]
-struct Known {
+struct WindowState {
     /// The value for `TCP_USER_TIMEOUT`.
     timeout: Duration,
     has_timeout: bool,
@@ -38,13 +38,13 @@ struct Known {
     room: usize,
     /// Since when a writer waits for room.
     waits_since: Option<Instant>,
-    alarm: Option<Alarm>,
+    alarm: Option<DeadlineTimer>,
 }
 
-impl Window {
+impl ReceiveWindow {
     /// The kernel will end the connection if a byte is not acknowledged within `timeout`.
-    pub(super) fn new(timeout: Duration) -> Window {
-        Window(Mutex::new(Known {
+    pub(super) fn new(timeout: Duration) -> ReceiveWindow {
+        ReceiveWindow(Mutex::new(WindowState {
             timeout,
             has_timeout: false,
             has_probes: false,
@@ -56,7 +56,7 @@ impl Window {
 
     /// Calls `send` with the number of bytes that it may send, at most `len`. `WouldBlock` if there is no room.
     pub(super) fn send(
-        window: Option<&Window>,
+        window: Option<&ReceiveWindow>,
         socket: &TcpStream,
         len: usize,
         send: impl FnOnce(usize) -> io::Result<usize>,
@@ -64,10 +64,10 @@ impl Window {
         let Some(window) = window else {
             return send(len);
         };
-        let mut known = window.0.lock();
-        match known.room_for(socket, len)? {
+        let mut state = window.0.lock();
+        match state.room_for(socket, len)? {
             0 => Err(io::ErrorKind::WouldBlock.into()),
-            room => send(room).inspect(|taken| known.room -= taken),
+            room => send(room).inspect(|taken| state.room -= taken),
         }
     }
 
@@ -78,21 +78,21 @@ impl Window {
 
     /// Ready if the peer has room, or if a write would give an error.
     pub(super) fn poll_room(&self, socket: &TcpStream, cx: &mut Context<'_>) -> Poll<()> {
-        let mut known = self.0.lock();
-        while let Ok(0) = known.room_for(socket, 1) {
+        let mut state = self.0.lock();
+        while let Ok(0) = state.room_for(socket, 1) {
             let now = Instant::now();
-            let waited = now - *known.waits_since.get_or_insert(now);
+            let waited = now - *state.waits_since.get_or_insert(now);
             if waited >= PROBES_AFTER {
-                known.start_probes(socket);
+                state.start_probes(socket);
             }
             let again_at = now + (waited / 4).clamp(PAUSE_MIN, PAUSE_MAX);
-            ready!(known.alarm.get_or_insert_default().poll(cx, again_at));
+            ready!(state.alarm.get_or_insert_default().poll(cx, again_at));
         }
         Poll::Ready(())
     }
 }
 
-impl Known {
+impl WindowState {
     /// For how many of `len` bytes the peer has room.
     fn room_for(&mut self, socket: &TcpStream, len: usize) -> io::Result<usize> {
         if self.room < len {
@@ -100,7 +100,7 @@ impl Known {
         }
         if self.room > 0 {
             self.waits_since = None;
-            // Not earlier, because bytes from before this `Window` may have been waiting for room until now.
+            // Not earlier, because bytes from before this `ReceiveWindow` may have been waiting for room until now.
             if !self.has_timeout {
                 SockRef::from(socket).set_tcp_user_timeout(Some(self.timeout))?;
                 self.has_timeout = true;

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
-use super::pace::Second;
+use super::rate_limit::RateWindow;
 
 /// Why the gate cuts a client. The text names the key that sets the limit, if there is one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -20,11 +20,11 @@ pub(crate) enum CutReason {
     #[error("the client did not read an answer of the gate's own within 10s")]
     MessageUnread,
     #[error("the store's answer did not go on within upstream.response_timeout")]
-    AnswerPaused,
+    ResponsePaused,
     #[error("the store began its answer before it had the whole write, and did not go on with it")]
-    EarlyAnswerPaused,
+    EarlyResponsePaused,
     #[error("the store's answer broke off")]
-    AnswerBroke,
+    ResponseBroke,
     #[error("the request's body is malformed, or stopped for longer than limits.idle_timeout")]
     RequestBroke,
     #[error(
@@ -59,7 +59,7 @@ impl CutReason {
         method: Option<&str>,
         path: Option<&str>,
     ) {
-        static LINES: Mutex<Second> = Mutex::new(Second::new());
+        static LINES: Mutex<RateWindow> = Mutex::new(RateWindow::new());
         let Some(left_out) = LINES.lock().pass(Instant::now(), LINES_PER_SECOND_MAX) else {
             return;
         };

@@ -7,7 +7,7 @@
 //! it misses the events that the ring has dropped, and learns their number.
 
 mod follow;
-mod happening;
+mod kinds;
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -19,16 +19,18 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-pub use self::follow::{Follower, Gap, Note};
-pub(crate) use self::happening::UpstreamState;
-pub use self::happening::{
-    Actor, Doubt, Event, Happening, LastRaise, Raise, Refusal, Refused, Role, TEXT_BYTES_MAX, Text,
-    UpstreamChange,
+pub use self::follow::{EventGap, EventSubscriber, SubscriberMessage};
+pub(crate) use self::kinds::UpstreamState;
+pub use self::kinds::{
+    BoundedText, GateEvent, GateEventKind, InDoubtEvent, InstanceRole, LastRaise, RaiseDetails, RaiseSource,
+    RefusalDetails, RefusedEvent, TEXT_BYTES_MAX, UpstreamChange,
 };
-use super::Decision;
-use super::pace::Second;
-use super::statement::Remarks;
+use super::RequestDecision;
+use super::rate_limit::RateWindow;
+use super::statement::EventRemarks;
 use crate::base::clock::wall_ms;
+#[doc(hidden)]
+pub use crate::released::names::observe::events::*;
 
 /// How many of the latest events are kept.
 pub const KEPT_MAX: usize = 1024;
@@ -41,24 +43,24 @@ pub const LINGER: Duration = Duration::from_secs(60);
 
 /// The events of this process. A handle: all clones share the same events.
 #[derive(Clone, Debug)]
-pub struct Events(Arc<Shared>);
+pub struct EventBus(Arc<EventBusShared>);
 
 #[derive(Debug)]
-struct Shared {
+struct EventBusShared {
     /// Orders nothing: a thread that reads an old value builds one event too many or reports one too few,
     /// around the moment at which a client begins to listen.
     wanted: AtomicBool,
     /// Tells the numbers of this process from those of an earlier process.
     run: u64,
-    state: Mutex<State>,
+    state: Mutex<EventRing>,
 }
 
 #[derive(Debug)]
-struct State {
+struct EventRing {
     /// The number of the next event; the first is 1.
     next: u64,
     /// The latest events, without a gap.
-    kept: VecDeque<(Arc<Event>, Remarks)>,
+    kept: VecDeque<(Arc<GateEvent>, EventRemarks)>,
     /// Every event from this number on was counted. Some of the earlier events may be missing in the count.
     counted_from: u64,
     followers: usize,
@@ -68,17 +70,17 @@ struct State {
     /// The wakers of the listeners that wait for the next event.
     waiting: Vec<(u64, Waker)>,
     /// The refusals of the present second.
-    refusals: Second,
+    refusals: RateWindow,
     /// The latest change of ownership and its time, for clients that begin to listen.
-    ownership: Option<(u64, Happening)>,
+    ownership: Option<(u64, GateEventKind)>,
 }
 
-impl Default for Events {
+impl Default for EventBus {
     fn default() -> Self {
-        Events(Arc::new(Shared {
+        EventBus(Arc::new(EventBusShared {
             wanted: AtomicBool::new(false),
             run: wall_ms(),
-            state: Mutex::new(State {
+            state: Mutex::new(EventRing {
                 next: 1,
                 kept: VecDeque::new(),
                 counted_from: 1,
@@ -86,29 +88,29 @@ impl Default for Events {
                 next_follower: 0,
                 left_at: Instant::now(),
                 waiting: Vec::new(),
-                refusals: Second::default(),
+                refusals: RateWindow::default(),
                 ownership: None,
             }),
         }))
     }
 }
 
-impl Events {
+impl EventBus {
     /// Whether a client listens. Ask before you build anything that only an event needs.
     #[must_use]
     pub fn wanted(&self) -> bool {
         self.0.wanted.load(Ordering::Relaxed)
     }
 
-    /// Reports what `what` builds, if a client listens.
-    pub fn tell(&self, what: impl FnOnce() -> Happening) {
-        self.publish_with(&Remarks::default(), what);
+    /// Reports what `kind` builds, if a client listens.
+    pub fn publish(&self, kind: impl FnOnce() -> GateEventKind) {
+        self.publish_with(&EventRemarks::default(), kind);
     }
 
-    pub(super) fn publish_with(&self, remarks: &Remarks, what: impl FnOnce() -> Happening) {
+    pub(super) fn publish_with(&self, remarks: &EventRemarks, kind: impl FnOnce() -> GateEventKind) {
         if self.wanted() {
             let mut wakers = Vec::new();
-            self.note(&mut self.0.state.lock(), what(), remarks, &mut wakers);
+            self.append(&mut self.0.state.lock(), kind(), remarks, &mut wakers);
             // Without the lock: a waker may run code of its own.
             wakers.into_iter().for_each(Waker::wake);
         }
@@ -116,17 +118,17 @@ impl Events {
 
     /// Reports a refusal. Of more than [`REFUSALS_PER_SECOND_MAX`] listeners only learn the number. A failure
     /// of the backend is no refusal.
-    pub(super) fn refusal(&self, refusal: Refusal<'_>, remarks: &Remarks) {
-        if !self.wanted() || Decision::of(refusal.reason).is_none() {
+    pub(super) fn refusal(&self, refusal: RefusalDetails<'_>, remarks: &EventRemarks) {
+        if !self.wanted() || RequestDecision::of(refusal.reason).is_none() {
             return;
         }
         let mut wakers = Vec::new();
         let mut state = self.0.state.lock();
         // Before the next second begins: the number belongs to the last second.
-        self.note_left_out(&mut state, &mut wakers);
+        self.append_left_out(&mut state, &mut wakers);
         if state.refusals.has_room(Instant::now(), REFUSALS_PER_SECOND_MAX) {
-            let what = Happening::Refused(Box::new(Refused::of(refusal)));
-            self.note(&mut state, what, remarks, &mut wakers);
+            let kind = GateEventKind::Refused(Box::new(RefusedEvent::of(refusal)));
+            self.append(&mut state, kind, remarks, &mut wakers);
         }
         drop(state);
         wakers.into_iter().for_each(Waker::wake);
@@ -134,26 +136,32 @@ impl Events {
 
     /// Reports what this instance is from now on, and why. Clients that begin to listen later get the latest
     /// such event.
-    pub fn ownership(&self, role: Role, why: &str) {
-        let what = Happening::Ownership {
+    pub fn ownership(&self, role: InstanceRole, why: &str) {
+        let kind = GateEventKind::Ownership {
             role,
-            why: Text::of(why),
+            why: BoundedText::of(why),
         };
-        self.0.state.lock().ownership = Some((wall_ms(), what.clone()));
-        self.tell(|| what);
+        self.0.state.lock().ownership = Some((wall_ms(), kind.clone()));
+        self.publish(|| kind);
     }
 
     /// Reports the number of refusals that were left out, once their second is over.
-    fn note_left_out(&self, state: &mut State, wakers: &mut Vec<Waker>) {
+    fn append_left_out(&self, state: &mut EventRing, wakers: &mut Vec<Waker>) {
         if state.refusals.left_out > 0 && state.refusals.is_over(Instant::now()) {
             let refusals = std::mem::take(&mut state.refusals.left_out);
-            let what = Happening::LeftOut { refusals };
-            self.note(state, what, &Remarks::default(), wakers);
+            let kind = GateEventKind::LeftOut { refusals };
+            self.append(state, kind, &EventRemarks::default(), wakers);
         }
     }
 
     /// Numbers an event and keeps it. Adds the wakers of the listeners that wait for it to `wakers`.
-    fn note(&self, state: &mut State, what: Happening, remarks: &Remarks, wakers: &mut Vec<Waker>) {
+    fn append(
+        &self,
+        state: &mut EventRing,
+        kind: GateEventKind,
+        remarks: &EventRemarks,
+        wakers: &mut Vec<Waker>,
+    ) {
         if state.followers == 0 && state.left_at.elapsed() > LINGER {
             self.0.wanted.store(false, Ordering::Relaxed);
             // This event and later ones are not counted. Skipping a number shows that there is a gap.
@@ -164,10 +172,10 @@ impl Events {
         if state.kept.len() == KEPT_MAX {
             state.kept.pop_front();
         }
-        let event = Event {
+        let event = GateEvent {
             sequence: state.next,
             at_ms: wall_ms(),
-            what,
+            what: kind,
         };
         state.kept.push_back((Arc::new(event), remarks.clone()));
         state.next += 1;
@@ -177,26 +185,26 @@ impl Events {
 
 /// A place in the events of one run: the listener has seen everything up to it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Position {
+pub struct EventPosition {
     /// Which run of which process.
     pub run: u64,
     /// The number of the last event seen.
     pub sequence: u64,
 }
 
-impl fmt::Display for Position {
+impl fmt::Display for EventPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:x}-{}", self.run, self.sequence)
     }
 }
 
-impl FromStr for Position {
+impl FromStr for EventPosition {
     /// The text is not a position that this program has written.
     type Err = ();
 
-    fn from_str(text: &str) -> Result<Position, ()> {
+    fn from_str(text: &str) -> Result<EventPosition, ()> {
         let (run, sequence) = text.split_once('-').ok_or(())?;
-        let position = Position {
+        let position = EventPosition {
             run: u64::from_str_radix(run, 16).map_err(drop)?,
             sequence: sequence.parse().map_err(drop)?,
         };
@@ -212,57 +220,57 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use super::{
-        Actor, Events, Gap, Happening, KEPT_MAX, LINGER, Note, Position, REFUSALS_PER_SECOND_MAX, Refusal,
-        Remarks, Role, Text,
+        BoundedText, EventBus, EventGap, EventPosition, EventRemarks, GateEventKind, InstanceRole, KEPT_MAX,
+        LINGER, REFUSALS_PER_SECOND_MAX, RaiseSource, RefusalDetails, SubscriberMessage,
     };
     use crate::base::Reason;
 
-    fn raise(events: &Events, token: u128) {
-        events.tell(|| Happening::Raised {
-            resource: Text::of("a"),
-            token: Text::of(token),
+    fn raise(events: &EventBus, token: u128) {
+        events.publish(|| GateEventKind::Raised {
+            resource: BoundedText::of("a"),
+            token: BoundedText::of(token),
             highest: None,
             drained: Duration::ZERO,
-            by: Actor::Operator,
+            by: RaiseSource::Operator,
         });
     }
 
-    fn refuse(events: &Events) {
+    fn refuse(events: &EventBus) {
         events.refusal(
-            Refusal::new(Reason::StaleToken, IpAddr::V4(Ipv4Addr::LOCALHOST)),
-            &Remarks::default(),
+            RefusalDetails::new(Reason::StaleToken, IpAddr::V4(Ipv4Addr::LOCALHOST)),
+            &EventRemarks::default(),
         );
     }
 
     /// All that a follower can be told now: numbers of events, and gaps.
-    fn told(follower: &mut super::Follower) -> Vec<Result<u64, Gap>> {
+    fn received(follower: &mut super::EventSubscriber) -> Vec<Result<u64, EventGap>> {
         let mut cx = Context::from_waker(Waker::noop());
         let mut told = Vec::new();
-        while let Poll::Ready(note) = follower.poll_next(&mut cx) {
-            match note {
-                Note::Event(event) => told.push(Ok(event.sequence)),
-                Note::Missed(gap) => told.push(Err(gap)),
-                Note::Ownership { .. } => {}
+        while let Poll::Ready(record) = follower.poll_next(&mut cx) {
+            match record {
+                SubscriberMessage::Event(event) => told.push(Ok(event.sequence)),
+                SubscriberMessage::Missed(gap) => told.push(Err(gap)),
+                SubscriberMessage::Ownership { .. } => {}
             }
         }
         told
     }
 
-    fn nobody_for_long(events: &Events) {
+    fn nobody_for_long(events: &EventBus) {
         let long_ago = Instant::now().checked_sub(LINGER + Duration::from_secs(1));
         events.0.state.lock().left_at = long_ago.expect("this machine runs for longer than that");
     }
 
     #[test]
     fn no_event_is_kept_while_no_client_listens() {
-        let events = Events::default();
+        let events = EventBus::default();
         raise(&events, 1);
-        events.ownership(Role::Active, "why");
+        events.ownership(InstanceRole::Active, "why");
         assert!(!events.wanted() && events.0.state.lock().kept.is_empty());
         let mut follower = events.follow(None).unwrap();
-        assert_eq!(told(&mut follower), []);
+        assert_eq!(received(&mut follower), []);
         raise(&events, 2);
-        assert_eq!(told(&mut follower), [Ok(1)]);
+        assert_eq!(received(&mut follower), [Ok(1)]);
         drop(follower);
         raise(&events, 3);
         assert!(events.wanted(), "it may come back");
@@ -273,44 +281,47 @@ mod tests {
 
     #[test]
     fn events_that_were_not_counted_are_a_gap_of_unknown_size() {
-        let events = Events::default();
+        let events = EventBus::default();
         let mut follower = events.follow(None).unwrap();
         raise(&events, 1);
-        assert_eq!(told(&mut follower), [Ok(1)]);
+        assert_eq!(received(&mut follower), [Ok(1)]);
         let seen = follower.position();
         drop(follower);
         nobody_for_long(&events);
         raise(&events, 2);
         let mut follower = events.follow(Some(Some(seen))).unwrap();
-        assert_eq!(told(&mut follower), [Err(Gap::Unknown)]);
+        assert_eq!(received(&mut follower), [Err(EventGap::Unknown)]);
         let again = follower.position();
         raise(&events, 3);
-        assert_eq!(told(&mut follower), [Ok(again.sequence + 1)]);
+        assert_eq!(received(&mut follower), [Ok(again.sequence + 1)]);
         // No event happened while the client was disconnected, so it has missed nothing.
         let (seen, _) = (follower.position(), drop(follower));
         nobody_for_long(&events);
-        assert_eq!(told(&mut events.follow(Some(Some(seen))).unwrap()), []);
-        let of_another_run = Position { run: 1, ..seen };
+        assert_eq!(received(&mut events.follow(Some(Some(seen))).unwrap()), []);
+        let of_another_run = EventPosition { run: 1, ..seen };
         let mut follower = events.follow(Some(Some(of_another_run))).unwrap();
-        assert_eq!(told(&mut follower), [Err(Gap::Unknown), Ok(again.sequence + 1)]);
+        assert_eq!(
+            received(&mut follower),
+            [Err(EventGap::Unknown), Ok(again.sequence + 1)]
+        );
     }
 
     #[test]
     fn a_slow_follower_costs_no_memory_and_learns_what_it_missed() {
-        let events = Events::default();
+        let events = EventBus::default();
         let mut follower = events.follow(None).unwrap();
         for token in 0..KEPT_MAX as u128 + 7 {
             raise(&events, token);
         }
         assert_eq!(events.0.state.lock().kept.len(), KEPT_MAX);
-        let told = told(&mut follower);
-        assert_eq!((told[0], told[1]), (Err(Gap::TooSlow(7)), Ok(8)));
+        let told = received(&mut follower);
+        assert_eq!((told[0], told[1]), (Err(EventGap::TooSlow(7)), Ok(8)));
         assert_eq!(told.len(), KEPT_MAX + 1);
     }
 
     #[test]
     fn the_number_of_surplus_refusals_is_reported_once_their_second_is_over() {
-        let events = Events::default();
+        let events = EventBus::default();
         let mut follower = events.follow(None).unwrap();
         // A second that begins far in the future doesn't end during the test.
         let begin = |at: Option<Instant>| events.0.state.lock().refusals.since = at;
@@ -319,18 +330,18 @@ mod tests {
         for _ in 1..REFUSALS_PER_SECOND_MAX + 5 {
             refuse(&events);
         }
-        assert_eq!(told(&mut follower).len() as u32, REFUSALS_PER_SECOND_MAX);
+        assert_eq!(received(&mut follower).len() as u32, REFUSALS_PER_SECOND_MAX);
         begin(None);
-        assert_eq!(told(&mut follower).len(), 1);
+        assert_eq!(received(&mut follower).len(), 1);
         let last = events.0.state.lock().kept.back().unwrap().0.what.clone();
-        assert_eq!(last, Happening::LeftOut { refusals: 5 });
+        assert_eq!(last, GateEventKind::LeftOut { refusals: 5 });
         refuse(&events);
-        assert_eq!(told(&mut follower).len(), 1, "the next second has room");
+        assert_eq!(received(&mut follower).len(), 1, "the next second has room");
     }
 
     #[test]
     fn a_position_is_only_read_in_the_spelling_that_was_written() {
-        let place = Position {
+        let place = EventPosition {
             run: 0xabc,
             sequence: 7,
         };
@@ -347,7 +358,7 @@ mod tests {
             "abc-7 ",
             "abc-99999999999999999999",
         ] {
-            assert!(bad.parse::<Position>().is_err(), "{bad}");
+            assert!(bad.parse::<EventPosition>().is_err(), "{bad}");
         }
     }
 }

@@ -18,15 +18,15 @@ const BOUNDS_US: [u64; 16] = [
 
 /// A histogram of durations.
 #[derive(Clone, Debug, Default)]
-pub struct Histogram(Arc<PerThread<Cells>>);
+pub struct DurationHistogram(Arc<PerThread<HistogramCells>>);
 
 #[derive(Debug, Default)]
-struct Cells {
+struct HistogramCells {
     buckets: [AtomicU64; BOUNDS_US.len() + 1],
     sum_ns: AtomicU64,
 }
 
-impl Histogram {
+impl DurationHistogram {
     /// Counts one duration.
     pub fn observe(&self, took: Duration) {
         self.observe_many(took, 1);
@@ -45,10 +45,10 @@ impl Histogram {
     }
 }
 
-impl EncodeMetric for Histogram {
+impl EncodeMetric for DurationHistogram {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> Result<(), std::fmt::Error> {
         let bound = |at: usize| BOUNDS_US.get(at).map_or(f64::INFINITY, |us| *us as f64 / 1e6);
-        let total = |of: &dyn Fn(&Cells) -> &AtomicU64| -> u64 {
+        let total = |of: &dyn Fn(&HistogramCells) -> &AtomicU64| -> u64 {
             self.0
                 .iter()
                 .map(|cells| of(cells).load(Ordering::Relaxed))

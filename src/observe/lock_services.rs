@@ -7,15 +7,15 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::{Labels, register};
+use super::{MetricLabels, register};
 
 /// The health of all lock services.
 #[derive(Debug)]
 pub struct LockHealth {
-    up: Family<Labels<1>, Gauge>,
+    up: Family<MetricLabels<1>, Gauge>,
     /// For each service that was asked: why its last answer failed, if it did.
-    troubles: Mutex<BTreeMap<String, Option<String>>>,
-    went_back: Family<Labels<1>, Gauge>,
+    errors: Mutex<BTreeMap<String, Option<String>>>,
+    went_back: Family<MetricLabels<1>, Gauge>,
     /// For each service whose tokens went back: what shows that.
     signs: Mutex<BTreeMap<String, String>>,
 }
@@ -29,7 +29,7 @@ impl LockHealth {
         );
         LockHealth {
             up,
-            troubles: Mutex::default(),
+            errors: Mutex::default(),
             went_back: register(
                 registry,
                 "lock_service_went_back",
@@ -40,14 +40,14 @@ impl LockHealth {
     }
 
     /// Notes the outcome of a question, and logs a change.
-    pub fn note(&self, service: &str, trouble: Option<String>) {
+    pub fn record_result(&self, service: &str, error: Option<String>) {
         self.up
             .get_or_create(&[("service", service.to_owned())])
-            .set(trouble.is_none().into());
+            .set(error.is_none().into());
         // The series exists also while the service has never answered.
         drop(self.went_back.get_or_create(&[("service", service.to_owned())]));
-        let before = self.troubles.lock().insert(service.to_owned(), trouble.clone());
-        match (before, trouble) {
+        let before = self.errors.lock().insert(service.to_owned(), error.clone());
+        match (before, error) {
             (None | Some(None), Some(error)) => {
                 tracing::warn!(
                     service,
@@ -63,11 +63,11 @@ impl LockHealth {
     /// Each service that was asked, and why its last answer failed, if it did.
     #[must_use]
     pub fn all(&self) -> BTreeMap<String, Option<String>> {
-        self.troubles.lock().clone()
+        self.errors.lock().clone()
     }
 
     /// Notes what shows that the service's tokens went back, if anything does, and logs a change.
-    pub(crate) fn note_went_back(&self, service: &str, sign: Option<String>) {
+    pub(crate) fn record_went_back(&self, service: &str, sign: Option<String>) {
         let is_on = sign.is_some();
         if let Some(sign) = sign {
             if self
@@ -108,6 +108,6 @@ impl LockHealth {
         self.up.clear();
         self.went_back.clear();
         self.signs.lock().clear();
-        self.troubles.lock().clear();
+        self.errors.lock().clear();
     }
 }

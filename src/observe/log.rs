@@ -4,7 +4,7 @@
 //! reader has gone, lines are dropped and counted, and the log reports their number once writing works again.
 
 mod line;
-mod out;
+mod writer;
 
 use std::io;
 use std::path::PathBuf;
@@ -17,15 +17,17 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Registry, reload};
 
-pub use self::line::{LINE_BYTES_MAX, Style, VALUE_BYTES_MAX};
-use self::out::{Out, State, Target};
+pub use self::line::{LINE_BYTES_MAX, LogStyle, VALUE_BYTES_MAX};
+use self::writer::{LogTarget, LogWriter, LogWriterState};
 use super::record;
+#[doc(hidden)]
+pub use crate::released::names::observe::log::*;
 
 /// How the log is written.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct LogOptions {
     /// The format of a line.
-    pub style: Style,
+    pub style: LogStyle,
     /// The least severe level that is written.
     pub level: LevelFilter,
     /// The file; `None` means standard error.
@@ -34,15 +36,15 @@ pub struct Options {
 
 /// The running log.
 #[derive(Debug)]
-pub struct Log {
-    lines: Lines,
+pub struct RunningLog {
+    handle: LogHandle,
     guard: WorkerGuard,
 }
 
 /// A handle to control the log from any part of the program.
 #[derive(Clone, Debug)]
-pub struct Lines {
-    state: Arc<State>,
+pub struct LogHandle {
+    state: Arc<LogWriterState>,
     set_level: reload::Handle<LevelFilter, Registry>,
 }
 
@@ -56,10 +58,10 @@ const LAST_LINES_MAX: Duration = Duration::from_millis(1500);
 ///
 /// # Errors
 /// The file can't be opened for another reason than a full disk.
-pub fn start(options: Options) -> io::Result<Log> {
-    let target = options.file.map_or(Ok(Target::Stderr), Target::file)?;
-    let state = Arc::new(State::default());
-    let out = Out::new(target, options.style, Arc::clone(&state));
+pub fn start(options: LogOptions) -> io::Result<RunningLog> {
+    let target = options.file.map_or(Ok(LogTarget::Stderr), LogTarget::file)?;
+    let state = Arc::new(LogWriterState::default());
+    let out = LogWriter::new(target, options.style, Arc::clone(&state));
     let (queue, guard) = NonBlockingBuilder::default()
         .buffered_lines_limit(QUEUE_LINES_MAX)
         .lossy(true)
@@ -89,16 +91,16 @@ pub fn start(options: Options) -> io::Result<Log> {
         let why = panic.payload_as_str().unwrap_or("no text");
         tracing::error!(place, why, "a part of fencegate has panicked; this is a bug");
     }));
-    let lines = Lines { state, set_level };
+    let lines = LogHandle { state, set_level };
     lines.set_level(options.level);
-    Ok(Log { lines, guard })
+    Ok(RunningLog { handle: lines, guard })
 }
 
-impl Log {
+impl RunningLog {
     /// The handle to control the log.
     #[must_use]
-    pub fn lines(&self) -> Lines {
-        self.lines.clone()
+    pub fn lines(&self) -> LogHandle {
+        self.handle.clone()
     }
 
     /// Waits until all lines are written, but only for a short time, since a reader that has stalled must not
@@ -118,7 +120,7 @@ impl Log {
     }
 }
 
-impl Lines {
+impl LogHandle {
     /// How many lines could not be written since the start.
     #[must_use]
     pub fn dropped(&self) -> u64 {
@@ -127,7 +129,7 @@ impl Lines {
 
     /// The next line opens the log file again, as after a rotation.
     pub fn reopen(&self) {
-        self.state.ask_to_reopen();
+        self.state.request_reopen();
     }
 
     /// From now on lines of this level and the more severe ones are written.

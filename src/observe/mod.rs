@@ -11,8 +11,8 @@ mod histogram;
 mod lock_services;
 pub mod log;
 mod owner;
-mod pace;
 mod progress;
+mod rate_limit;
 pub mod recent;
 pub mod record;
 mod refusals;
@@ -35,30 +35,32 @@ use prometheus_client::registry::{Metric, Registry, Unit};
 
 use self::counter::RequestCounter;
 pub(crate) use self::cuts::CutReason;
-pub use self::events::Events;
+pub use self::events::EventBus;
 pub(crate) use self::events::{UpstreamChange, UpstreamState};
 use self::forgetting::ForgettingMetrics;
-pub use self::histogram::Histogram;
+pub use self::histogram::DurationHistogram;
 pub use self::lock_services::LockHealth;
 pub(crate) use self::owner::instance;
-pub use self::owner::{OwnerMetrics, Turn};
-pub use self::pace::Pace;
-pub(crate) use self::pace::paced;
-pub use self::progress::Progress;
+pub use self::owner::{OwnerMetrics, OwnershipChange};
+pub use self::progress::ProgressLine;
+pub use self::rate_limit::LogRateLimiter;
+pub(crate) use self::rate_limit::paced;
 use self::recent::RecentActivity;
-use self::refusals::{Raises, Refusals};
-use self::rule_counters::{Counts, Requests, RuleCounters, UnfencedWrites};
-pub use self::tls::{NO_LISTENER, Side, TlsFiles, TlsMetrics};
+use self::refusals::{RaiseLogLimiter, RefusalLogLimiter};
+use self::rule_counters::{RequestsMetric, RuleCounters, RuleCounts, UnfencedWritesMetric};
+pub use self::tls::{NO_LISTENER, TlsFileMetrics, TlsMetrics, TlsSide};
 use self::upstream_health::UpstreamHealth;
-pub(crate) use self::upstream_health::{Occupancy, UpstreamFailures, UpstreamLevels};
+pub(crate) use self::upstream_health::{SlotOccupancy, UpstreamFailures, UpstreamLevels};
 use self::upstreams::UpstreamMetrics;
-pub(crate) use self::warnings::{Uncompared, Warnings};
+pub(crate) use self::warnings::{ListenerWarnings, UncomparedWrite};
 use crate::base::Reason;
-use crate::decide::proof::Finding;
+use crate::decide::proof::ProbeFinding;
+#[doc(hidden)]
+pub use crate::released::names::observe::*;
 
 /// What the gate decided about a request: the label `decision` of `fencegate_requests_total`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Decision {
+pub enum RequestDecision {
     /// Let through; its token was the highest seen.
     Admitted,
     /// Let through; the request was the first with its token.
@@ -77,53 +79,53 @@ pub enum Decision {
     Passed,
 }
 
-impl Decision {
+impl RequestDecision {
     /// How a refusal is counted. `None` for a failure of the backend, since that request was counted when it
     /// was admitted.
     #[must_use]
-    pub fn of(reason: Reason) -> Option<Decision> {
+    pub fn of(reason: Reason) -> Option<RequestDecision> {
         match reason {
-            Reason::StaleToken => Some(Decision::Stale),
-            Reason::MissingToken => Some(Decision::Missing),
+            Reason::StaleToken => Some(RequestDecision::Stale),
+            Reason::MissingToken => Some(RequestDecision::Missing),
             Reason::MalformedToken
             | Reason::AmbiguousPath
             | Reason::MethodOverride
             | Reason::BadRequest
             | Reason::UnknownToken
-            | Reason::StepTooLarge => Some(Decision::Malformed),
+            | Reason::StepTooLarge => Some(RequestDecision::Malformed),
             Reason::UnmatchedWrite | Reason::NotAllowed | Reason::WrongLock | Reason::UpgradeRefused => {
-                Some(Decision::Unmatched)
+                Some(RequestDecision::Unmatched)
             }
             Reason::Draining | Reason::StoreUnavailable | Reason::NotOwner | Reason::Overloaded => {
-                Some(Decision::Unavailable)
+                Some(RequestDecision::Unavailable)
             }
             Reason::UpstreamUnreachable | Reason::UpstreamFailed | Reason::UpstreamTimeout => None,
         }
     }
 }
 
-const DECISIONS: [(Decision, &str); 8] = [
-    (Decision::Admitted, "admitted"),
-    (Decision::Raised, "raised"),
-    (Decision::Stale, "stale"),
-    (Decision::Missing, "missing"),
-    (Decision::Malformed, "malformed"),
-    (Decision::Unmatched, "unmatched"),
-    (Decision::Unavailable, "unavailable"),
-    (Decision::Passed, "passed"),
+const DECISIONS: [(RequestDecision, &str); 8] = [
+    (RequestDecision::Admitted, "admitted"),
+    (RequestDecision::Raised, "raised"),
+    (RequestDecision::Stale, "stale"),
+    (RequestDecision::Missing, "missing"),
+    (RequestDecision::Malformed, "malformed"),
+    (RequestDecision::Unmatched, "unmatched"),
+    (RequestDecision::Unavailable, "unavailable"),
+    (RequestDecision::Passed, "passed"),
 ];
 
 /// The counters of one rule, or of the requests that no rule matches.
 #[derive(Clone, Debug)]
-pub struct Decisions {
-    counts: Counts,
+pub struct DecisionCounters {
+    counts: RuleCounts,
     /// A listener uses only those of its last counters.
-    pub(crate) warnings: Arc<Warnings>,
+    pub(crate) warnings: Arc<ListenerWarnings>,
     /// All rules of a listener share them.
     pub(crate) upstream_failures: UpstreamFailures,
 }
 
-impl Decisions {
+impl DecisionCounters {
     /// The name of each decision, and how often it was made.
     pub fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
         DECISIONS
@@ -138,25 +140,25 @@ impl Decisions {
     }
 
     /// Counts one request.
-    pub fn count(&self, decision: Decision) {
+    pub fn count(&self, decision: RequestDecision) {
         self.counts.add(decision, 1);
     }
 
     /// Counts `n` requests.
-    pub fn count_many(&self, decision: Decision, n: u64) {
+    pub fn count_many(&self, decision: RequestDecision, n: u64) {
         self.counts.add(decision, n);
     }
 
     /// Counts `n` writes that pass without a token.
     pub(crate) fn count_many_unfenced(&self, n: u64) {
-        self.count_many(Decision::Passed, n);
+        self.count_many(RequestDecision::Passed, n);
         self.counts.add_unfenced(n);
     }
 
     /// Counts a request that is refused for this reason. With `observed` the rule only observes, and the
     /// request goes through.
     pub fn count_refused(&self, reason: Reason, observed: bool) {
-        match Decision::of(reason) {
+        match RequestDecision::of(reason) {
             Some(decision) => self.count(decision),
             None => self.upstream_failures.count(reason),
         }
@@ -166,9 +168,9 @@ impl Decisions {
     }
 
     /// Counts a request that goes through without a comparison. `unfenced_write` is as for
-    /// [`Decisions::count_unfenced`].
+    /// [`DecisionCounters::count_unfenced`].
     pub fn count_free(&self, unfenced_write: bool) {
-        self.count(Decision::Passed);
+        self.count(RequestDecision::Passed);
         if unfenced_write {
             self.count_unfenced();
         }
@@ -182,28 +184,28 @@ impl Decisions {
 }
 
 /// Names and values of a metric's labels.
-type Labels<const N: usize> = [(&'static str, String); N];
+type MetricLabels<const N: usize> = [(&'static str, String); N];
 
 /// All metrics of the process.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Mutex<Registry>,
     rules: RuleCounters,
-    uncompared_writes: Family<Labels<1>, RequestCounter>,
-    slow_writes: Family<Labels<1>, RequestCounter>,
+    uncompared_writes: Family<MetricLabels<1>, RequestCounter>,
+    slow_writes: Family<MetricLabels<1>, RequestCounter>,
     /// When a gate last began with these marks while they were empty, in seconds since 1970.
     pub(crate) empty_start: Gauge,
-    failed_logins: Family<Labels<2>, RequestCounter>,
+    failed_logins: Family<MetricLabels<2>, RequestCounter>,
     in_flight: Gauge,
     in_doubt: Gauge,
     fences: Gauge,
     observed: Gauge,
     /// The time from the arrival of a higher token until its mark is durable and open.
-    pub drain_seconds: Histogram,
+    pub drain_seconds: DurationHistogram,
     /// The time of one commit of the ledger, whatever the number of marks in it.
-    pub commit_seconds: Histogram,
+    pub commit_seconds: DurationHistogram,
     /// The time from the commit point to the end of the backend's answer.
-    pub upstream_seconds: Histogram,
+    pub upstream_seconds: DurationHistogram,
     /// The metrics of TLS.
     pub tls: TlsMetrics,
     /// The metrics of ownership.
@@ -213,13 +215,13 @@ pub struct Metrics {
     upstreams: UpstreamMetrics,
     upstream_health: UpstreamHealth,
     /// The single events, for clients that listen.
-    pub events: Events,
+    pub events: EventBus,
     /// The latest refusals and hand-overs.
     pub recent: RecentActivity,
     pub(crate) forgetting: ForgettingMetrics,
-    findings: Family<Labels<1>, Counter>,
-    refusals: Mutex<Refusals>,
-    raises: Mutex<Raises>,
+    findings: Family<MetricLabels<1>, Counter>,
+    refusals: Mutex<RefusalLogLimiter>,
+    raises: Mutex<RaiseLogLimiter>,
     /// Log lines that could not be written.
     dropped_lines: Counter,
     last_reload_successful: Gauge,
@@ -227,7 +229,7 @@ pub struct Metrics {
 
 /// The values of gauges at the moment when a client asks for the metrics.
 #[derive(Clone, Copy, Debug)]
-pub struct Levels {
+pub struct GaugeLevels {
     /// Admitted writes that have not ended.
     pub in_flight: i64,
     /// Writes whose answer is lost.
@@ -258,12 +260,12 @@ impl Metrics {
         registry.register(
             "requests",
             "Requests by what was decided",
-            Requests(rules.clone()),
+            RequestsMetric(rules.clone()),
         );
         registry.register(
             "unfenced_writes",
             "Writes that were forwarded without the token that their rule reads, or that match no rule",
-            UnfencedWrites(rules.clone()),
+            UnfencedWritesMetric(rules.clone()),
         );
         let metrics = Metrics {
             rules,
@@ -336,13 +338,13 @@ impl Metrics {
                 "What stores have said about old sessions",
             ),
             raises: Mutex::default(),
-            events: Events::default(),
+            events: EventBus::default(),
             recent: RecentActivity::default(),
             refusals: Mutex::default(),
             registry: Mutex::new(registry),
         };
         metrics.reloaded(true);
-        for finding in Finding::WORDS {
+        for finding in ProbeFinding::LABELS {
             metrics.findings_of(finding);
         }
         metrics
@@ -355,20 +357,20 @@ impl Metrics {
 
     /// The counters of a rule; `rule` is empty for the requests that no rule matches.
     #[must_use]
-    pub fn decisions(&self, listener: &str, rule: &str, mode: &'static str) -> Decisions {
+    pub fn decisions(&self, listener: &str, rule: &str, mode: &'static str) -> DecisionCounters {
         let labels = [("listener", listener.to_owned())];
         let uncompared = self.uncompared_writes.get_or_create_owned(&labels);
         let slow = self.slow_writes.get_or_create_owned(&labels);
-        Decisions {
+        DecisionCounters {
             counts: self.rules.of(listener, rule, mode),
-            warnings: Arc::new(Warnings::new(listener, uncompared, slow)),
+            warnings: Arc::new(ListenerWarnings::new(listener, uncompared, slow)),
             upstream_failures: self.upstream_health.failures(listener),
         }
     }
 
     /// Counts a finding that is news.
-    pub(crate) fn count_finding(&self, finding: &Finding) {
-        self.findings_of(finding.word()).inc();
+    pub(crate) fn count_finding(&self, finding: &ProbeFinding) {
+        self.findings_of(finding.label()).inc();
     }
 
     fn findings_of(&self, word: &str) -> Counter {
@@ -388,7 +390,7 @@ impl Metrics {
 
     /// The text of all metrics.
     #[must_use]
-    pub fn text(&self, levels: Levels, format: TextFormat) -> String {
+    pub fn text(&self, levels: GaugeLevels, format: MetricsFormat) -> String {
         self.in_flight.set(levels.in_flight);
         self.in_doubt.set(levels.in_doubt);
         self.fences.set(levels.fences);
@@ -400,8 +402,8 @@ impl Metrics {
         let mut text = String::new();
         let registry = self.registry.lock();
         match format {
-            TextFormat::OpenMetrics => text::encode(&mut text, &registry),
-            TextFormat::Prometheus => prometheus_text::encode(&mut text, &registry),
+            MetricsFormat::OpenMetrics => text::encode(&mut text, &registry),
+            MetricsFormat::Prometheus => prometheus_text::encode(&mut text, &registry),
         }
         .expect("writing to a String can't fail");
         text
@@ -424,20 +426,20 @@ fn register_seconds<M: Metric + Clone + Default>(registry: &mut Registry, name: 
 
 /// The format of the metrics' text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum TextFormat {
+pub enum MetricsFormat {
     /// OpenMetrics 1.0.0.
     OpenMetrics,
     /// The text format of Prometheus, 0.0.4.
     Prometheus,
 }
 
-impl TextFormat {
+impl MetricsFormat {
     /// The value of `Content-Type`.
     #[must_use]
     pub fn content_type(self) -> &'static str {
         match self {
-            TextFormat::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
-            TextFormat::Prometheus => prometheus_text::CONTENT_TYPE,
+            MetricsFormat::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
+            MetricsFormat::Prometheus => prometheus_text::CONTENT_TYPE,
         }
     }
 }
@@ -446,9 +448,9 @@ impl TextFormat {
 mod tests {
     use std::time::Duration;
 
-    use super::{DECISIONS, Decision, Levels, Metrics, TextFormat};
+    use super::{DECISIONS, GaugeLevels, Metrics, MetricsFormat, RequestDecision};
 
-    const LEVELS: Levels = Levels {
+    const LEVELS: GaugeLevels = GaugeLevels {
         in_flight: 1,
         in_doubt: 2,
         fences: 3,
@@ -464,9 +466,9 @@ mod tests {
         }
         let metrics = Metrics::new();
         let rule = metrics.decisions("store", "bucket", "enforce");
-        rule.count(Decision::Stale);
-        rule.count(Decision::Stale);
-        let text = metrics.text(LEVELS, TextFormat::OpenMetrics);
+        rule.count(RequestDecision::Stale);
+        rule.count(RequestDecision::Stale);
+        let text = metrics.text(LEVELS, MetricsFormat::OpenMetrics);
         let line =
             r#"fencegate_requests_total{listener="store",rule="bucket",mode="enforce",decision="stale"} 2"#;
         assert!(text.contains(line), "{text}");
@@ -477,7 +479,7 @@ mod tests {
     fn a_duration_counts_in_its_bucket_and_all_larger_ones() {
         let metrics = Metrics::new();
         metrics.drain_seconds.observe(Duration::from_millis(3));
-        let text = metrics.text(LEVELS, TextFormat::Prometheus);
+        let text = metrics.text(LEVELS, MetricsFormat::Prometheus);
         for line in [
             r#"fencegate_drain_seconds_bucket{le="0.0025"} 0"#,
             r#"fencegate_drain_seconds_bucket{le="0.005"} 1"#,
@@ -491,7 +493,7 @@ mod tests {
     fn the_last_bucket_counts_every_duration_in_both_formats() {
         let metrics = Metrics::new();
         metrics.drain_seconds.observe(Duration::from_secs(3600));
-        for format in [TextFormat::OpenMetrics, TextFormat::Prometheus] {
+        for format in [MetricsFormat::OpenMetrics, MetricsFormat::Prometheus] {
             let text = metrics.text(LEVELS, format);
             let last = r#"fencegate_drain_seconds_bucket{le="+Inf"} 1"#;
             assert!(text.contains(last), "{text}");

@@ -5,7 +5,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::{Labels, register};
+use super::{MetricLabels, register};
 
 /// The name of this instance, for people.
 pub(crate) fn instance() -> String {
@@ -16,7 +16,7 @@ pub(crate) fn instance() -> String {
 
 /// What happens to an instance's ownership.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Turn {
+pub enum OwnershipChange {
     /// The instance became the owner.
     Elected,
     /// The instance could not be sure of its lease any more, and reset the requests under way.
@@ -27,13 +27,13 @@ pub enum Turn {
     Ended,
 }
 
-impl Turn {
+impl OwnershipChange {
     fn as_str(self) -> &'static str {
         match self {
-            Turn::Elected => "elected",
-            Turn::Lapsed => "lapsed",
-            Turn::Regained => "regained",
-            Turn::Ended => "ended",
+            OwnershipChange::Elected => "elected",
+            OwnershipChange::Lapsed => "lapsed",
+            OwnershipChange::Regained => "regained",
+            OwnershipChange::Ended => "ended",
         }
     }
 }
@@ -41,9 +41,9 @@ impl Turn {
 /// The metrics of ownership.
 #[derive(Debug)]
 pub struct OwnerMetrics {
-    turns: Family<Labels<1>, Counter>,
+    changes: Family<MetricLabels<1>, Counter>,
     owner: Gauge,
-    gates: Family<Labels<1>, Gauge>,
+    gates: Family<MetricLabels<1>, Gauge>,
     etcd_size: Gauge,
     etcd_quota: Gauge,
 }
@@ -71,7 +71,7 @@ impl OwnerMetrics {
                 "etcd_quota_bytes",
                 "The quota of that member of etcd; 0 if there is none, or if it is unknown",
             ),
-            turns: register(
+            changes: register(
                 registry,
                 "ownership_changes",
                 "What has happened to this gate's ownership",
@@ -80,21 +80,26 @@ impl OwnerMetrics {
     }
 
     /// Counts one change of the ownership.
-    pub fn count(&self, turn: Turn) {
-        self.of(turn).inc();
+    pub fn count(&self, change: OwnershipChange) {
+        self.of(change).inc();
     }
 
     /// Adds all counters to the metrics, at zero, so that the first change is visible as a change. Only for a
     /// store that several instances can own.
     pub fn show(&self) {
-        for turn in [Turn::Elected, Turn::Lapsed, Turn::Regained, Turn::Ended] {
-            let _at_zero = self.of(turn);
+        for change in [
+            OwnershipChange::Elected,
+            OwnershipChange::Lapsed,
+            OwnershipChange::Regained,
+            OwnershipChange::Ended,
+        ] {
+            let _at_zero = self.of(change);
         }
     }
 
-    fn of(&self, turn: Turn) -> Counter {
-        let label = ("event", turn.as_str().to_owned());
-        self.turns.get_or_create(&[label]).clone()
+    fn of(&self, change: OwnershipChange) -> Counter {
+        let label = ("event", change.as_str().to_owned());
+        self.changes.get_or_create(&[label]).clone()
     }
 
     /// Sets how many gates are in this state.

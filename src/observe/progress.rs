@@ -10,25 +10,25 @@ use std::time::{Duration, Instant};
 
 /// A step that is under way. Dropping it removes its line from the terminal.
 #[derive(Debug)]
-pub struct Progress {
+pub struct ProgressLine {
     done: Arc<AtomicUsize>,
     /// The thread that draws the line. It ends when the sender is dropped.
     drawing: Option<(Sender<()>, JoinHandle<()>)>,
 }
 
-impl Progress {
+impl ProgressLine {
     /// Begins a step. `total` is the number of its items, if that is known.
     #[must_use]
-    pub fn start(step: &'static str, total: Option<usize>) -> Progress {
+    pub fn start(step: &'static str, total: Option<usize>) -> ProgressLine {
         let done = Arc::new(AtomicUsize::new(0));
         if !stderr().is_terminal() || std::env::var_os("TERM").is_some_and(|term| term == "dumb") {
-            return Progress { done, drawing: None };
+            return ProgressLine { done, drawing: None };
         }
         let (stop, stopped) = mpsc::channel();
         let count = Arc::clone(&done);
         let thread = thread::Builder::new().spawn(move || draw(step, &count, total, &stopped));
         let drawing = thread.ok().map(|thread| (stop, thread));
-        Progress { done, drawing }
+        ProgressLine { done, drawing }
     }
 
     /// Counts one item.
@@ -42,7 +42,7 @@ impl Progress {
     }
 }
 
-impl Drop for Progress {
+impl Drop for ProgressLine {
     fn drop(&mut self) {
         if let Some((stop, thread)) = self.drawing.take() {
             drop(stop);

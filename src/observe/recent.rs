@@ -14,12 +14,14 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use self::fair::{FairMap, Share};
-pub use self::timeline::{Cause, HandOver, Timeline};
-use super::events::{Raise, Refusal, Refused, Text};
-use super::statement::{Raiser, Remarks};
+use self::fair::{FairMap, ShareId};
+pub use self::timeline::{HandOver, HandOverCause, MarkTimeline};
+use super::events::{BoundedText, RaiseDetails, RefusalDetails, RefusedEvent};
+use super::statement::{EventRemarks, RaiserInfo};
 use crate::base::clock::wall_ms;
 use crate::base::reason::WENT_BACK;
+#[doc(hidden)]
+pub use crate::released::names::observe::recent::*;
 
 /// How many different refusals are kept.
 const REFUSALS_MAX: usize = 2048;
@@ -33,15 +35,15 @@ pub struct RecentActivity {
     pub since_ms: u64,
     /// Its key is secret, so a client can't make two entries collide.
     hasher: RandomState,
-    refusals: Mutex<FairMap<(RepeatedRefusal, Remarks)>>,
-    timelines: Mutex<FairMap<Succession>>,
+    refusals: Mutex<FairMap<(RepeatedRefusal, EventRemarks)>>,
+    timelines: Mutex<FairMap<TimelineWithRaisers>>,
 }
 
 /// A time line, and the raiser of each of its hand-overs.
 #[derive(Clone, Debug)]
-pub(crate) struct Succession {
-    pub(crate) timeline: Arc<Timeline>,
-    pub(crate) raisers: Arc<Vec<Raiser>>,
+pub(crate) struct TimelineWithRaisers {
+    pub(crate) timeline: Arc<MarkTimeline>,
+    pub(crate) raisers: Arc<Vec<RaiserInfo>>,
 }
 
 /// The refusals of one client with the same statement, rule, reason, resource and token.
@@ -56,18 +58,18 @@ pub struct RepeatedRefusal {
     /// The latest time.
     pub last_ms: u64,
     /// The first of these refusals since the highest token last changed.
-    pub example: Arc<Example>,
+    pub example: Arc<RefusalExample>,
 }
 
 /// One refusal that stands for its repetitions.
 #[derive(Debug)]
-pub struct Example {
+pub struct RefusalExample {
     /// The refusal, as its event has it.
-    pub refused: Refused,
-    /// See [`Refusal::subject`].
-    pub subject: Option<Text>,
+    pub refused: RefusedEvent,
+    /// See [`RefusalDetails::subject`].
+    pub subject: Option<BoundedText>,
     /// The reason in words.
-    pub detail: Text,
+    pub detail: BoundedText,
 }
 
 impl Default for RecentActivity {
@@ -92,34 +94,37 @@ impl RecentActivity {
             .collect()
     }
 
-    pub(crate) fn refusals_with_remarks(&self) -> Vec<(RepeatedRefusal, Remarks)> {
+    pub(crate) fn refusals_with_remarks(&self) -> Vec<(RepeatedRefusal, EventRemarks)> {
         self.refusals.lock().values().cloned().collect()
     }
 
     /// All time lines that are kept, in no order.
     #[must_use]
-    pub fn timelines(&self) -> Vec<Arc<Timeline>> {
-        self.successions().into_iter().map(|one| one.timeline).collect()
+    pub fn timelines(&self) -> Vec<Arc<MarkTimeline>> {
+        self.timelines_with_raisers()
+            .into_iter()
+            .map(|one| one.timeline)
+            .collect()
     }
 
-    pub(crate) fn successions(&self) -> Vec<Succession> {
+    pub(crate) fn timelines_with_raisers(&self) -> Vec<TimelineWithRaisers> {
         self.timelines.lock().values().cloned().collect()
     }
 
     /// The time line of a resource, if it is kept.
     #[must_use]
-    pub fn timeline(&self, resource: &str) -> Option<Arc<Timeline>> {
-        self.succession(resource).map(|one| one.timeline)
+    pub fn timeline(&self, resource: &str) -> Option<Arc<MarkTimeline>> {
+        self.timeline_with_raisers(resource).map(|one| one.timeline)
     }
 
-    pub(crate) fn succession(&self, resource: &str) -> Option<Succession> {
+    pub(crate) fn timeline_with_raisers(&self, resource: &str) -> Option<TimelineWithRaisers> {
         let key = self.hasher.hash_one(resource);
         self.timelines.lock().get(key).cloned()
     }
 
     /// Keeps a refusal. A repetition is only counted.
-    pub(super) fn note_refusal(&self, refusal: Refusal<'_>, remarks: &Remarks) {
-        let share = Share(
+    pub(super) fn record_refusal(&self, refusal: RefusalDetails<'_>, remarks: &EventRemarks) {
+        let share = ShareId(
             self.hasher
                 .hash_one((refusal.client, refusal.listener, refusal.reason)),
         );
@@ -141,9 +146,9 @@ impl RecentActivity {
             count: 0,
             first_ms: now_ms,
             last_ms: now_ms,
-            example: Example::of(refusal),
+            example: RefusalExample::of(refusal),
         };
-        let (kept, kept_remarks) = refusals.touch(id, share, || (new(), Remarks::default()));
+        let (kept, kept_remarks) = refusals.touch(id, share, || (new(), EventRemarks::default()));
         // The latest ones, because the advice ends when the reader writes.
         kept_remarks.clone_from(remarks);
         kept.count += 1;
@@ -151,27 +156,40 @@ impl RecentActivity {
         let has_new_cause =
             refusal.detail.starts_with(WENT_BACK) && !kept.example.detail.starts_with(WENT_BACK);
         if has_new_cause || kept.example.refused.highest.as_deref() != refusal.highest {
-            kept.example = Example::of(refusal);
+            kept.example = RefusalExample::of(refusal);
         }
     }
 
     /// Keeps a raise that has become durable.
-    pub(super) fn note_raise(&self, raise: &Raise<'_>, raiser: &Raiser) {
-        let text = |token| Text::of(raise.format.show(token));
+    pub(super) fn record_raise(&self, raise: &RaiseDetails<'_>, raiser: &RaiserInfo) {
+        let text = |token| BoundedText::of(raise.format.show(token));
         let (by, drained) = (raise.by, raise.drained);
-        let cause = Cause::Raise { by, drained };
+        let cause = HandOverCause::Raise { by, drained };
         let (token, before) = (text(raise.token), raise.before.map(text));
         self.keep(raise.resource, token, before, cause, raiser.clone());
     }
 
     /// Keeps a change of a mark from `before` to `token`.
-    pub fn note_hand_over(&self, resource: &str, token: Text, before: Option<Text>, cause: Cause) {
-        self.keep(resource, token, before, cause, Raiser::default());
+    pub fn record_hand_over(
+        &self,
+        resource: &str,
+        token: BoundedText,
+        before: Option<BoundedText>,
+        cause: HandOverCause,
+    ) {
+        self.keep(resource, token, before, cause, RaiserInfo::default());
     }
 
-    fn keep(&self, resource: &str, token: Text, before: Option<Text>, cause: Cause, raiser: Raiser) {
+    fn keep(
+        &self,
+        resource: &str,
+        token: BoundedText,
+        before: Option<BoundedText>,
+        cause: HandOverCause,
+        raiser: RaiserInfo,
+    ) {
         // First marks have their own share, so that a flood of new names spares the real hand-overs.
-        let share = Share(self.hasher.hash_one((cause.client(), before.is_some())));
+        let share = ShareId(self.hasher.hash_one((cause.client(), before.is_some())));
         let key = self.hasher.hash_one(resource);
         let hand_over = HandOver {
             at_ms: wall_ms(),
@@ -180,8 +198,8 @@ impl RecentActivity {
             cause,
         };
         let mut timelines = self.timelines.lock();
-        let kept = timelines.touch(key, share, || Succession {
-            timeline: Arc::new(Timeline::new(resource)),
+        let kept = timelines.touch(key, share, || TimelineWithRaisers {
+            timeline: Arc::new(MarkTimeline::new(resource)),
             raisers: Arc::new(Vec::with_capacity(1)),
         });
         Arc::make_mut(&mut kept.timeline).push(hand_over);
@@ -193,12 +211,12 @@ impl RecentActivity {
     }
 }
 
-impl Example {
-    fn of(refusal: Refusal<'_>) -> Arc<Example> {
-        Arc::new(Example {
-            refused: Refused::of(refusal),
-            subject: refusal.subject.map(Text::of),
-            detail: Text::of(refusal.detail),
+impl RefusalExample {
+    fn of(refusal: RefusalDetails<'_>) -> Arc<RefusalExample> {
+        Arc::new(RefusalExample {
+            refused: RefusedEvent::of(refusal),
+            subject: refusal.subject.map(BoundedText::of),
+            detail: BoundedText::of(refusal.detail),
         })
     }
 }

@@ -1,5 +1,8 @@
 //! The messages of the log lines that `fencegate fences history` reads. Logs are kept for a long time: if a
-//! text here changes, add the earlier one to `cli/fences/history/older.rs`.
+//! text here changes, add the earlier one to `cli/fences/history/legacy.rs`.
+
+#[doc(hidden)]
+pub use crate::released::names::observe::record::*;
 
 /// A higher mark is durable.
 pub const RAISED: &str = "raised: a new holder has taken over";
@@ -19,7 +22,7 @@ pub const OBSERVED: &str = "observed: would be refused";
 /// [`REFUSED_AGAIN`] under `mode: observe`.
 pub const OBSERVED_AGAIN: &str = "observed: would be refused again and again";
 /// The backend has failed.
-pub const ANSWER_LOST: &str = "the store's answer is lost";
+pub const RESPONSE_LOST: &str = "the store's answer is lost";
 /// The process has started.
 pub const READY: &str = "ready";
 /// The process ends, and all writes are settled.
@@ -33,7 +36,8 @@ pub const ELECTED: &str = "this instance is the owner now";
 /// A tenure begins with the wait after a crash.
 pub const ELECTED_AFTER_CRASH: &str = "this instance is the owner now; the owner before did not stop cleanly: raises wait until its last writes can no longer take effect";
 /// The lease was not renewed in time.
-pub const LAPSED: &str = "this instance may no longer be the owner: all connections to the stores are reset";
+pub const LEASE_EXPIRED: &str =
+    "this instance may no longer be the owner: all connections to the stores are reset";
 /// The lease was renewed after all.
 pub const REGAINED: &str = "this instance is still the owner, and goes on";
 /// A tenure ends.

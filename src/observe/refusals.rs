@@ -7,10 +7,10 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use super::Metrics;
-use super::events::{Actor, Happening, Raise, Refusal, Text};
+use super::events::{BoundedText, GateEventKind, RaiseDetails, RaiseSource, RefusalDetails};
 use super::log::VALUE_BYTES_MAX;
-use super::pace::Second;
-use super::statement::{READ_ADVICE, Raiser, Remarks};
+use super::rate_limit::RateWindow;
+use super::statement::{EventRemarks, READ_ADVICE, RaiserInfo};
 use crate::base::Reason;
 use crate::base::time::rfc3339;
 use crate::observe::record;
@@ -18,11 +18,11 @@ use crate::observe::record;
 /// How long repeated refusals are counted before the log gives their number.
 const WINDOW: Duration = Duration::from_secs(10);
 /// How many refusals of one group are written in full in each window.
-const WHOLE_MAX: u32 = 5;
+const IN_FULL_MAX: u32 = 5;
 /// How many groups are counted separately. Refusals of further groups are counted together.
 const GROUPS_MAX: usize = 1024;
 /// How many refusals of all clients are written in full in a second.
-const WHOLE_PER_SECOND_MAX: u32 = 100;
+const IN_FULL_PER_SECOND_MAX: u32 = 100;
 /// How many resources are counted by name in one group, and in all groups. Each takes a line, and all lines
 /// of a window must fit into the queue of the log.
 const NAMES_PER_GROUP_MAX: usize = 16;
@@ -30,24 +30,24 @@ const NAMES_MAX: usize = 256;
 
 /// The refusals that the log has not reported yet.
 #[derive(Debug, Default)]
-pub struct Refusals {
-    groups: HashMap<Group, Count>,
+pub struct RefusalLogLimiter {
+    groups: HashMap<RefusalGroup, RefusalCount>,
     /// The refusals that were written in full in the present second.
-    second: Second,
+    second: RateWindow,
     /// How many resources all groups count by name.
     names: usize,
 }
 
 /// The raises of the present second, and those that the log has left out.
 #[derive(Debug, Default)]
-pub(super) struct Raises {
-    second: Second,
+pub(super) struct RaiseLogLimiter {
+    second: RateWindow,
     per_second_max: Option<u32>,
 }
 
 /// Refusals that count as repetitions of one another.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct Group {
+struct RefusalGroup {
     /// `None` for the refusals that found no room for a group of their own.
     client: Option<IpAddr>,
     listener: Box<str>,
@@ -57,9 +57,9 @@ struct Group {
 }
 
 #[derive(Debug)]
-struct Count {
+struct RefusalCount {
     since: Instant,
-    whole: u32,
+    in_full: u32,
     /// The refusals that were not written.
     more: u64,
     /// The part of `more` whose resources are known.
@@ -68,9 +68,9 @@ struct Count {
     other_resources: bool,
 }
 
-impl Count {
+impl RefusalCount {
     /// Counts a refusal for its resource, if there is room. `names` is the number of names in all groups.
-    fn note_resource(&mut self, resource: &str, names: &mut usize) {
+    fn record_resource(&mut self, resource: &str, names: &mut usize) {
         let has_room = self.by_resource.len() < NAMES_PER_GROUP_MAX && *names < NAMES_MAX;
         if let Some(times) = self.by_resource.get_mut(resource) {
             *times += 1;
@@ -93,40 +93,41 @@ impl Count {
     }
 }
 
-impl Refusals {
+impl RefusalLogLimiter {
     /// Counts a refusal. Returns whether the log writes it in full.
-    fn is_whole(&mut self, refusal: &Refusal<'_>, now: Instant) -> bool {
+    fn logs_in_full(&mut self, refusal: &RefusalDetails<'_>, now: Instant) -> bool {
         let group = self.group_of(refusal);
-        let count = self.groups.entry(group).or_insert(Count {
+        let count = self.groups.entry(group).or_insert(RefusalCount {
             since: now,
-            whole: 0,
+            in_full: 0,
             more: 0,
             by_resource: BTreeMap::new(),
             other_resources: false,
         });
-        let whole = count.whole < WHOLE_MAX && self.second.has_room(now, WHOLE_PER_SECOND_MAX);
-        match whole {
-            true => count.whole += 1,
+        let in_full = count.in_full < IN_FULL_MAX && self.second.has_room(now, IN_FULL_PER_SECOND_MAX);
+        match in_full {
+            true => count.in_full += 1,
             false => count.more += 1,
         }
-        if !whole && let Some(resource) = refusal.resource {
-            count.note_resource(resource, &mut self.names);
+        if !in_full && let Some(resource) = refusal.resource {
+            count.record_resource(resource, &mut self.names);
         }
-        whole
+        in_full
     }
 
     /// Takes the groups whose window is over, or all of them.
-    fn take(&mut self, now: Instant, all: bool) -> Vec<(Group, Count)> {
-        let is_over = |_: &Group, count: &mut Count| all || now.duration_since(count.since) >= WINDOW;
-        let over: Vec<(Group, Count)> = self.groups.extract_if(is_over).collect();
+    fn take(&mut self, now: Instant, all: bool) -> Vec<(RefusalGroup, RefusalCount)> {
+        let is_over =
+            |_: &RefusalGroup, count: &mut RefusalCount| all || now.duration_since(count.since) >= WINDOW;
+        let over: Vec<(RefusalGroup, RefusalCount)> = self.groups.extract_if(is_over).collect();
         for (_, count) in &over {
             self.names -= count.by_resource.len();
         }
         over
     }
 
-    fn group_of(&self, refusal: &Refusal<'_>) -> Group {
-        let group = Group {
+    fn group_of(&self, refusal: &RefusalDetails<'_>) -> RefusalGroup {
+        let group = RefusalGroup {
             client: Some(refusal.client),
             listener: refusal.listener.into(),
             rule: refusal.rule.map(Into::into),
@@ -136,7 +137,7 @@ impl Refusals {
         if self.groups.len() < GROUPS_MAX || self.groups.contains_key(&group) {
             return group;
         }
-        Group {
+        RefusalGroup {
             client: None,
             rule: None,
             reason: None,
@@ -147,21 +148,21 @@ impl Refusals {
 
 impl Metrics {
     /// Reports a refusal in the log and as an event.
-    pub fn refusal(&self, refusal: Refusal<'_>) {
-        self.refusal_with(refusal, &Remarks::default());
+    pub fn refusal(&self, refusal: RefusalDetails<'_>) {
+        self.refusal_with(refusal, &EventRemarks::default());
     }
 
-    pub(crate) fn refusal_with(&self, refusal: Refusal<'_>, remarks: &Remarks) {
-        if self.refusals.lock().is_whole(&refusal, Instant::now()) {
-            log_whole(&refusal, remarks);
+    pub(crate) fn refusal_with(&self, refusal: RefusalDetails<'_>, remarks: &EventRemarks) {
+        if self.refusals.lock().logs_in_full(&refusal, Instant::now()) {
+            log_in_full(&refusal, remarks);
         }
-        self.recent.note_refusal(refusal, remarks);
+        self.recent.record_refusal(refusal, remarks);
         self.events.refusal(refusal, remarks);
     }
 
     /// Reports a mark that has become durable, in the log and as an event.
-    pub fn raise(&self, raise: Raise<'_>) {
-        self.raise_by(raise, &Raiser::default());
+    pub fn raise(&self, raise: RaiseDetails<'_>) {
+        self.raise_by(raise, &RaiserInfo::default());
     }
 
     /// From now on the log writes at most so many raises in a second, and counts the others.
@@ -169,15 +170,15 @@ impl Metrics {
         self.raises.lock().per_second_max = Some(u32::try_from(per_second_max).unwrap_or(u32::MAX));
     }
 
-    pub(crate) fn raise_by(&self, raise: Raise<'_>, raiser: &Raiser) {
-        let remarks = Remarks::of(raiser);
+    pub(crate) fn raise_by(&self, raise: RaiseDetails<'_>, raiser: &RaiserInfo) {
+        let remarks = EventRemarks::of(raiser);
         let shown = |token| tracing::field::display(raise.format.show(token));
         let mut raises = self.raises.lock();
-        let is_whole = raises
+        let logs_in_full = raises
             .per_second_max
             .is_none_or(|max| raises.second.has_room(Instant::now(), max));
         drop(raises);
-        if is_whole {
+        if logs_in_full {
             tracing::info!(
                 resource = raise.resource,
                 token = shown(raise.token),
@@ -188,13 +189,13 @@ impl Metrics {
                 client_login = remarks.client_login(),
                 client_says = remarks.client_says(),
                 client_says_lock = remarks.client_says_lock(),
-                "{}", if raise.by == Actor::Watch { record::SHUT_OUT } else { record::RAISED }
+                "{}", if raise.by == RaiseSource::Watch { record::SHUT_OUT } else { record::RAISED }
             );
         }
-        self.recent.note_raise(&raise, raiser);
-        let text = |token| Text::of(raise.format.show(token));
-        self.events.publish_with(&remarks, || Happening::Raised {
-            resource: Text::of(raise.resource),
+        self.recent.record_raise(&raise, raiser);
+        let text = |token| BoundedText::of(raise.format.show(token));
+        self.events.publish_with(&remarks, || GateEventKind::Raised {
+            resource: BoundedText::of(raise.resource),
             token: text(raise.token),
             highest: raise.highest.map(text),
             drained: raise.drained,
@@ -234,7 +235,7 @@ impl Metrics {
     }
 }
 
-fn log_whole(refusal: &Refusal<'_>, remarks: &Remarks) {
+fn log_in_full(refusal: &RefusalDetails<'_>, remarks: &EventRemarks) {
     let last = refusal.last_raise;
     tracing::info!(
         listener = refusal.listener,
@@ -266,7 +267,7 @@ fn log_whole(refusal: &Refusal<'_>, remarks: &Remarks) {
         "{}",
         match (refusal.observed, refusal.reason) {
             (true, _) => record::OBSERVED,
-            (false, Reason::UpstreamFailed | Reason::UpstreamTimeout) => record::ANSWER_LOST,
+            (false, Reason::UpstreamFailed | Reason::UpstreamTimeout) => record::RESPONSE_LOST,
             (false, _) => record::REFUSED,
         }
     );
@@ -277,54 +278,54 @@ mod tests {
     use std::net::{IpAddr, Ipv4Addr};
     use std::time::{Duration, Instant};
 
-    use super::{GROUPS_MAX, Refusals, WHOLE_MAX, WHOLE_PER_SECOND_MAX, WINDOW};
+    use super::{GROUPS_MAX, IN_FULL_MAX, IN_FULL_PER_SECOND_MAX, RefusalLogLimiter, WINDOW};
     use crate::base::Reason;
-    use crate::observe::events::Refusal;
+    use crate::observe::events::RefusalDetails;
 
-    fn refusal(client: u32, reason: Reason) -> Refusal<'static> {
-        Refusal {
+    fn refusal(client: u32, reason: Reason) -> RefusalDetails<'static> {
+        RefusalDetails {
             listener: "l",
             rule: Some("r"),
-            ..Refusal::new(reason, IpAddr::V4(Ipv4Addr::from_bits(client)))
+            ..RefusalDetails::new(reason, IpAddr::V4(Ipv4Addr::from_bits(client)))
         }
     }
 
     #[test]
     fn the_first_refusals_are_written_whole_and_the_rest_is_counted() {
-        let (mut refusals, start) = (Refusals::default(), Instant::now());
+        let (mut refusals, start) = (RefusalLogLimiter::default(), Instant::now());
         let stale = refusal(1, Reason::StaleToken);
-        let written = (0..1000).filter(|_| refusals.is_whole(&stale, start)).count();
-        assert_eq!(written as u32, WHOLE_MAX);
+        let written = (0..1000).filter(|_| refusals.logs_in_full(&stale, start)).count();
+        assert_eq!(written as u32, IN_FULL_MAX);
         assert!(
-            refusals.is_whole(&refusal(1, Reason::MissingToken), start),
+            refusals.logs_in_full(&refusal(1, Reason::MissingToken), start),
             "another reason"
         );
         assert!(
-            refusals.is_whole(&refusal(2, Reason::StaleToken), start),
+            refusals.logs_in_full(&refusal(2, Reason::StaleToken), start),
             "another client"
         );
         assert!(refusals.take(start + WINDOW / 2, false).is_empty());
         let over = refusals.take(start + WINDOW, false);
         let more: u64 = over.iter().map(|(_, count)| count.more).sum();
-        assert_eq!((over.len(), more), (3, 1000 - u64::from(WHOLE_MAX)));
-        assert!(refusals.is_whole(&stale, start + WINDOW), "a new window");
+        assert_eq!((over.len(), more), (3, 1000 - u64::from(IN_FULL_MAX)));
+        assert!(refusals.logs_in_full(&stale, start + WINDOW), "a new window");
     }
 
     #[test]
     fn many_clients_together_neither_fill_the_log_nor_the_memory() {
-        let (mut refusals, start) = (Refusals::default(), Instant::now());
+        let (mut refusals, start) = (RefusalLogLimiter::default(), Instant::now());
         let clients = 100_000;
         let written = (0..clients)
-            .filter(|client| refusals.is_whole(&refusal(*client, Reason::StaleToken), start))
+            .filter(|client| refusals.logs_in_full(&refusal(*client, Reason::StaleToken), start))
             .count();
-        assert_eq!(written as u32, WHOLE_PER_SECOND_MAX);
+        assert_eq!(written as u32, IN_FULL_PER_SECOND_MAX);
         let groups = refusals.take(start, true);
         assert!(groups.len() <= GROUPS_MAX + 1, "{}", groups.len());
         let counted: u64 = groups
             .iter()
-            .map(|(_, count)| count.more + u64::from(count.whole))
+            .map(|(_, count)| count.more + u64::from(count.in_full))
             .sum();
         assert_eq!(counted, u64::from(clients), "none is lost");
-        assert!(refusals.is_whole(&refusal(1, Reason::StaleToken), start + Duration::from_secs(1)));
+        assert!(refusals.logs_in_full(&refusal(1, Reason::StaleToken), start + Duration::from_secs(1)));
     }
 }

@@ -10,15 +10,15 @@ use parking_lot::Mutex;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
-use super::{DECISIONS, Decision};
+use super::{DECISIONS, RequestDecision};
 use crate::base::per_thread::PerThread;
 
 /// The counters of all rules since the start.
 #[derive(Clone, Debug, Default)]
-pub(super) struct RuleCounters(Arc<Mutex<HashMap<Rule, Counts>>>);
+pub(super) struct RuleCounters(Arc<Mutex<HashMap<RuleLabels, RuleCounts>>>);
 
 #[derive(PartialEq, Eq, Hash, Debug)]
-struct Rule {
+struct RuleLabels {
     listener: Box<str>,
     name: Box<str>,
     mode: &'static str,
@@ -26,26 +26,26 @@ struct Rule {
 
 /// The counters of one rule.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Counts(Arc<PerThread<Cells>>);
+pub(super) struct RuleCounts(Arc<PerThread<RuleCells>>);
 
 #[derive(Debug, Default)]
-struct Cells {
+struct RuleCells {
     by_decision: [AtomicU64; DECISIONS.len()],
     unfenced_writes: AtomicU64,
 }
 
 /// The metric with a counter for each rule and decision.
 #[derive(Debug)]
-pub(super) struct Requests(pub(super) RuleCounters);
+pub(super) struct RequestsMetric(pub(super) RuleCounters);
 
 /// The metric with each rule's writes that had no token.
 #[derive(Debug)]
-pub(super) struct UnfencedWrites(pub(super) RuleCounters);
+pub(super) struct UnfencedWritesMetric(pub(super) RuleCounters);
 
 impl RuleCounters {
     /// A rule keeps its counters through a reload.
-    pub(super) fn of(&self, listener: &str, rule: &str, mode: &'static str) -> Counts {
-        let rule = Rule {
+    pub(super) fn of(&self, listener: &str, rule: &str, mode: &'static str) -> RuleCounts {
+        let rule = RuleLabels {
             listener: listener.into(),
             name: rule.into(),
             mode,
@@ -54,9 +54,9 @@ impl RuleCounters {
     }
 }
 
-impl Counts {
+impl RuleCounts {
     #[inline]
-    pub(super) fn add(&self, decision: Decision, n: u64) {
+    pub(super) fn add(&self, decision: RequestDecision, n: u64) {
         self.0.mine().by_decision[decision as usize].fetch_add(n, Ordering::Relaxed);
     }
 
@@ -64,7 +64,7 @@ impl Counts {
         self.0.mine().unfenced_writes.fetch_add(n, Ordering::Relaxed);
     }
 
-    pub(super) fn get(&self, decision: Decision) -> u64 {
+    pub(super) fn get(&self, decision: RequestDecision) -> u64 {
         self.total(|cells| &cells.by_decision[decision as usize])
     }
 
@@ -72,7 +72,7 @@ impl Counts {
         self.total(|cells| &cells.unfenced_writes)
     }
 
-    fn total(&self, cell: impl Fn(&Cells) -> &AtomicU64) -> u64 {
+    fn total(&self, cell: impl Fn(&RuleCells) -> &AtomicU64) -> u64 {
         self.0
             .iter()
             .map(|cells| cell(cells).load(Ordering::Relaxed))
@@ -80,7 +80,7 @@ impl Counts {
     }
 }
 
-impl Rule {
+impl RuleLabels {
     fn labels(&self) -> [(&'static str, &str); 3] {
         [
             ("listener", &self.listener),
@@ -90,7 +90,7 @@ impl Rule {
     }
 }
 
-impl EncodeMetric for Requests {
+impl EncodeMetric for RequestsMetric {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         for (rule, counts) in self.0.0.lock().iter() {
             let [listener, name, mode] = rule.labels();
@@ -111,7 +111,7 @@ impl EncodeMetric for Requests {
     }
 }
 
-impl EncodeMetric for UnfencedWrites {
+impl EncodeMetric for UnfencedWritesMetric {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         for (rule, counts) in self.0.0.lock().iter() {
             encode_count(&mut encoder, &rule.labels(), counts.unfenced())?;

@@ -22,24 +22,24 @@ pub(crate) const READ_ADVICE: &str = "a read had raised the mark, and the reader
 /// A statement as it came, still percent-encoded. The room is used again for the next statement, and only a
 /// raise or a refusal decodes it.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Stated {
+pub(crate) struct RawStatement {
     holder: Vec<u8>,
     lock: Vec<u8>,
     /// Not encoded.
     login: Vec<u8>,
 }
 
-impl Stated {
+impl RawStatement {
     /// For a client that says nothing.
-    pub(crate) const NOTHING: &'static Stated = &Stated {
+    pub(crate) const NOTHING: &'static RawStatement = &RawStatement {
         holder: Vec::new(),
         lock: Vec::new(),
         login: Vec::new(),
     };
 
     /// The statement of a session.
-    pub(crate) fn of(holder: Option<&[u8]>, lock: Option<&[u8]>) -> Stated {
-        let mut stated = Stated::default();
+    pub(crate) fn of(holder: Option<&[u8]>, lock: Option<&[u8]>) -> RawStatement {
+        let mut stated = RawStatement::default();
         stated.set_holder(holder.unwrap_or_default());
         stated.set_lock(lock.unwrap_or_default());
         stated
@@ -76,8 +76,8 @@ impl Stated {
     }
 
     /// The statement for people; `None` if the client has said nothing.
-    pub(crate) fn decoded(&self) -> Option<Arc<Statement>> {
-        Statement::of(
+    pub(crate) fn decoded(&self) -> Option<Arc<ClientStatement>> {
+        ClientStatement::of(
             &percent_decode(&self.holder).decode_utf8_lossy(),
             &percent_decode(&self.lock).decode_utf8_lossy(),
             &String::from_utf8_lossy(&self.login),
@@ -108,7 +108,7 @@ pub(crate) fn readable(decoded: &str) -> Option<Box<str>> {
 
 /// A decoded statement. Its parts are short, and have no control characters.
 #[derive(PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Statement {
+pub(crate) struct ClientStatement {
     /// Who the client says it is.
     pub(crate) holder: Option<Box<str>>,
     /// The lock that it names.
@@ -116,30 +116,30 @@ pub(crate) struct Statement {
     pub(crate) login: Option<Box<str>>,
 }
 
-impl Statement {
+impl ClientStatement {
     /// Makes these decoded texts safe to show. `None` if all are empty.
-    pub(crate) fn of(holder: &str, lock: &str, login: &str) -> Option<Arc<Statement>> {
+    pub(crate) fn of(holder: &str, lock: &str, login: &str) -> Option<Arc<ClientStatement>> {
         let [holder, lock, login] = [holder, lock, login].map(readable);
         (holder.is_some() || lock.is_some() || login.is_some())
-            .then(|| Arc::new(Statement { holder, lock, login }))
+            .then(|| Arc::new(ClientStatement { holder, lock, login }))
     }
 }
 
 /// Keeps the statements of the latest raises alive. All who remember a raise have only a weak reference, so
 /// [`KEPT_MAX`] bounds the memory of all their texts. Equal statements are kept once.
 #[derive(Default, Debug)]
-pub(crate) struct Statements(Mutex<Generations>);
+pub(crate) struct StatementCache(Mutex<StatementGenerations>);
 
 #[derive(Default, Debug)]
-struct Generations {
-    young: HashSet<Arc<Statement>>,
-    old: HashSet<Arc<Statement>>,
+struct StatementGenerations {
+    young: HashSet<Arc<ClientStatement>>,
+    old: HashSet<Arc<ClientStatement>>,
 }
 
-impl Statements {
+impl StatementCache {
     /// Keeps a statement. When half of the room is used, the older half is forgotten.
-    pub(crate) fn keep(&self, statement: &Arc<Statement>) -> Weak<Statement> {
-        let Generations { young, old } = &mut *self.0.lock();
+    pub(crate) fn keep(&self, statement: &Arc<ClientStatement>) -> Weak<ClientStatement> {
+        let StatementGenerations { young, old } = &mut *self.0.lock();
         if let Some(kept) = young.get(statement) {
             return Arc::downgrade(kept);
         }
@@ -155,20 +155,20 @@ impl Statements {
 
 /// What is known of the request that has raised a mark, besides its address.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Raiser {
-    /// Empty if the client has said nothing, or if [`Statements`] has forgotten it.
-    pub(crate) statement: Weak<Statement>,
+pub(crate) struct RaiserInfo {
+    /// Empty if the client has said nothing, or if [`StatementCache`] has forgotten it.
+    pub(crate) statement: Weak<ClientStatement>,
     /// The request only read the resource.
     pub(crate) read: bool,
 }
 
 /// What is shown beside a raise or a refusal. The public types of events can't take further fields.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Remarks {
+pub(crate) struct EventRemarks {
     /// The statement of the client that has raised the mark, or was refused.
-    pub(crate) client: Option<Arc<Statement>>,
+    pub(crate) client: Option<Arc<ClientStatement>>,
     /// For a stale token: the statement of the client that has raised the mark.
-    pub(crate) raiser: Option<Arc<Statement>>,
+    pub(crate) raiser: Option<Arc<ClientStatement>>,
     /// For a stale token: the gate at which the mark was raised, if the gates share their marks.
     pub(crate) raiser_gate: Option<Arc<str>>,
     /// For a raise: a read has made it. For a refusal: a read has shut out this write, and the reader may hold
@@ -176,10 +176,10 @@ pub(crate) struct Remarks {
     pub(crate) by_read: bool,
 }
 
-impl Remarks {
+impl EventRemarks {
     /// The remarks on a raise.
-    pub(crate) fn of(raiser: &Raiser) -> Remarks {
-        Remarks {
+    pub(crate) fn of(raiser: &RaiserInfo) -> EventRemarks {
+        EventRemarks {
             client: raiser.statement.upgrade(),
             raiser: None,
             raiser_gate: None,
@@ -216,10 +216,10 @@ impl Remarks {
 mod tests {
     use std::sync::Arc;
 
-    use super::{KEPT_MAX, PART_BYTES_MAX, Stated, Statement, Statements};
+    use super::{ClientStatement, KEPT_MAX, PART_BYTES_MAX, RawStatement, StatementCache};
 
-    fn statement(holder: impl AsRef<[u8]>) -> Arc<Statement> {
-        let mut stated = Stated::default();
+    fn statement(holder: impl AsRef<[u8]>) -> Arc<ClientStatement> {
+        let mut stated = RawStatement::default();
         stated.set_holder(holder.as_ref());
         stated.decoded().unwrap()
     }
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn a_statement_is_decoded_once_and_has_no_control_characters() {
-        assert!(Stated::NOTHING.decoded().is_none());
+        assert!(RawStatement::NOTHING.decoded().is_none());
         assert_eq!(shown("program=a%20b%2541%C3%A9,%zz%"), "program=a b%41é,%zz%");
         assert_eq!(shown(b"a%0A%1b%C2%9B%E2%80%AE%00\xffb"), "a������b");
     }
@@ -248,7 +248,7 @@ mod tests {
 
     #[test]
     fn old_statements_are_forgotten_and_one_in_use_is_kept_once() {
-        let statements = Statements::default();
+        let statements = StatementCache::default();
         let in_use = statements.keep(&statement("in use"));
         let all: Vec<_> = (0..3 * KEPT_MAX)
             .map(|n| {

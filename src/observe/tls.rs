@@ -6,11 +6,11 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::{Labels, register, register_seconds};
+use super::{MetricLabels, register, register_seconds};
 
 /// The peers of a TLS connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Side {
+pub enum TlsSide {
     /// The clients of a listener.
     Clients,
     /// A listener's backend.
@@ -22,14 +22,14 @@ pub enum Side {
 /// The label `listener` of the admin address. A listener's name is never empty.
 pub const NO_LISTENER: &str = "";
 
-impl Side {
+impl TlsSide {
     /// The name in metrics and logs.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
-            Side::Clients => "clients",
-            Side::Backend => "backend",
-            Side::Admin => "admin",
+            TlsSide::Clients => "clients",
+            TlsSide::Backend => "backend",
+            TlsSide::Admin => "admin",
         }
     }
 }
@@ -37,20 +37,20 @@ impl Side {
 /// The metrics of TLS.
 #[derive(Debug)]
 pub struct TlsMetrics {
-    handshake_failures: Family<Labels<1>, Counter>,
-    reload_failures: Family<Labels<2>, Counter>,
-    reload_successful: Family<Labels<2>, Gauge>,
-    credentials_successful: Family<Labels<1>, Gauge>,
-    expiry: Family<Labels<2>, Gauge>,
+    handshake_failures: Family<MetricLabels<1>, Counter>,
+    reload_failures: Family<MetricLabels<2>, Counter>,
+    reload_successful: Family<MetricLabels<2>, Gauge>,
+    credentials_successful: Family<MetricLabels<1>, Gauge>,
+    expiry: Family<MetricLabels<2>, Gauge>,
 }
 
 /// The metrics of one side's files.
 #[derive(Clone, Debug)]
-pub struct TlsFiles {
+pub struct TlsFileMetrics {
     failures: Counter,
     successful: Gauge,
-    labels: Labels<2>,
-    expiry: Family<Labels<2>, Gauge>,
+    labels: MetricLabels<2>,
+    expiry: Family<MetricLabels<2>, Gauge>,
 }
 
 impl TlsMetrics {
@@ -100,12 +100,12 @@ impl TlsMetrics {
 
     /// The metrics of one side's files, which are in use.
     #[must_use]
-    pub fn files(&self, listener: &str, side: Side) -> TlsFiles {
+    pub fn files(&self, listener: &str, side: TlsSide) -> TlsFileMetrics {
         let labels = [
             ("listener", listener.to_owned()),
             ("side", side.as_str().to_owned()),
         ];
-        let files = TlsFiles {
+        let files = TlsFileMetrics {
             failures: self.reload_failures.get_or_create(&labels).clone(),
             successful: self.reload_successful.get_or_create(&labels).clone(),
             expiry: Family::clone(&self.expiry),
@@ -116,7 +116,7 @@ impl TlsMetrics {
     }
 }
 
-impl TlsFiles {
+impl TlsFileMetrics {
     /// The files are in use now. `not_after` is when their certificate expires, in seconds since 1970.
     pub fn taken(&self, not_after: Option<i64>) {
         self.successful.set(1);

@@ -5,7 +5,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::{Labels, Metrics, register};
+use super::{MetricLabels, Metrics, register};
 use crate::base::Reason;
 
 /// The state of a listener's connections to its store, at the moment when a client asks for the metrics.
@@ -14,16 +14,16 @@ pub struct UpstreamLevels {
     /// False if the last attempt to connect has failed.
     pub(crate) is_reachable: bool,
     /// The part of `max_connections` that every client can use.
-    pub(crate) common: Occupancy,
+    pub(crate) common: SlotOccupancy,
     /// The part that is reserved for holders.
-    pub(crate) reserved: Occupancy,
+    pub(crate) reserved: SlotOccupancy,
     /// How many connections the limit of open files allows to all stores together.
     pub(crate) files_max: usize,
 }
 
 /// How full a part of `max_connections` is.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Occupancy {
+pub(crate) struct SlotOccupancy {
     /// Without the gate's own idle connections, which make room on demand.
     pub(crate) in_use: usize,
     pub(crate) max: usize,
@@ -59,10 +59,10 @@ impl UpstreamFailures {
 /// The metrics of all listeners.
 #[derive(Debug)]
 pub(super) struct UpstreamHealth {
-    failures: Family<Labels<2>, Counter>,
-    reachable: Family<Labels<1>, Gauge>,
-    connections: Family<Labels<2>, Gauge>,
-    connections_max: Family<Labels<2>, Gauge>,
+    failures: Family<MetricLabels<2>, Counter>,
+    reachable: Family<MetricLabels<1>, Gauge>,
+    connections: Family<MetricLabels<2>, Gauge>,
+    connections_max: Family<MetricLabels<2>, Gauge>,
     files_max: Gauge,
 }
 

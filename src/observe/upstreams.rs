@@ -5,15 +5,15 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::events::{Happening, UpstreamChange, UpstreamState};
-use super::{Labels, Metrics, register};
+use super::events::{GateEventKind, UpstreamChange, UpstreamState};
+use super::{MetricLabels, Metrics, register};
 
 /// The metrics of the listeners whose servers are asked.
 #[derive(Debug)]
 pub(super) struct UpstreamMetrics {
-    has_primary: Family<Labels<1>, Gauge>,
-    has_trouble: Family<Labels<1>, Gauge>,
-    failovers: Family<Labels<1>, Counter>,
+    has_primary: Family<MetricLabels<1>, Gauge>,
+    has_error: Family<MetricLabels<1>, Gauge>,
+    failovers: Family<MetricLabels<1>, Counter>,
 }
 
 impl UpstreamMetrics {
@@ -24,7 +24,7 @@ impl UpstreamMetrics {
                 "upstream_primary",
                 "1 if the listener leads to a primary, 0 if it has none or leads to a replica",
             ),
-            has_trouble: register(
+            has_error: register(
                 registry,
                 "upstream_trouble",
                 "1 if a server or a Sentinel of the listener needs attention",
@@ -45,14 +45,14 @@ impl Metrics {
         // A scrape that runs meanwhile must not find them empty.
         let _registry = self.registry.lock();
         metrics.has_primary.clear();
-        metrics.has_trouble.clear();
-        for (listener, state, has_trouble) in all {
+        metrics.has_error.clear();
+        for (listener, state, has_error) in all {
             let (label, is_known) = (
                 [("listener", listener.to_owned())],
                 state != UpstreamState::Unknown,
             );
-            if is_known || has_trouble {
-                metrics.has_trouble.get_or_create(&label).set(has_trouble.into());
+            if is_known || has_error {
+                metrics.has_error.get_or_create(&label).set(has_error.into());
             }
             if is_known {
                 metrics
@@ -70,10 +70,10 @@ impl Metrics {
         let listener = &*change.listener;
         let (server, before) = (change.server.as_deref(), change.before.as_deref());
         let closed = Some(change.closed).filter(|closed| *closed > 0);
-        let trouble = change.trouble.as_deref();
+        let error = change.error.as_deref();
         macro_rules! say {
             ($level:ident, $text:literal) => {
-                tracing::$level!(listener, server, before, closed, trouble, $text)
+                tracing::$level!(listener, server, before, closed, trouble = error, $text)
             };
         }
         match (change.state, was) {
@@ -94,11 +94,11 @@ impl Metrics {
                 warn,
                 "the upstream's primary can't be confirmed, and stays in use"
             ),
-            (Primary, _) if trouble.is_some() => {
+            (Primary, _) if error.is_some() => {
                 say!(warn, "the upstream has a primary, but something needs attention")
             }
             (Primary, _) => say!(info, "the upstream has a primary"),
         }
-        self.events.tell(|| Happening::Upstream(Box::new(change)));
+        self.events.publish(|| GateEventKind::Upstream(Box::new(change)));
     }
 }

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::counter::RequestCounter;
-use super::events::Text;
-use crate::decide::rules::Miss;
+use super::events::BoundedText;
+use crate::decide::rules::NearMiss;
 
 /// The warnings of one listener.
 #[derive(Debug)]
-pub(crate) struct Warnings {
+pub(crate) struct ListenerWarnings {
     listener: Box<str>,
     uncompared_writes: RequestCounter,
     slow_writes: RequestCounter,
@@ -23,34 +23,34 @@ pub(crate) struct Warnings {
     /// Each sample uses up one second. This is the first unused one since `began`.
     sampled_until: AtomicU64,
     has_seen_s3: AtomicBool,
-    kept: Mutex<Vec<Warning>>,
+    kept: Mutex<Vec<ListenerWarning>>,
 }
 
 // The public `Decisions` holds this type, and was released with this trait. A panic leaves no half warning in `kept`.
-impl std::panic::RefUnwindSafe for Warnings {}
+impl std::panic::RefUnwindSafe for ListenerWarnings {}
 
 /// One warning, with a request that has caused it.
 #[derive(Clone, Debug)]
-pub(crate) struct Warning {
+pub(crate) struct ListenerWarning {
     pub(crate) kind: &'static str,
     pub(crate) message: &'static str,
     pub(crate) advice: &'static str,
     pub(crate) client: IpAddr,
-    pub(crate) miss: Miss,
+    pub(crate) miss: NearMiss,
     logged: Instant,
 }
 
 /// A write whose token no fence compares. Only some are examined, because that looks at all rules.
 #[derive(Debug)]
-pub(crate) struct Uncompared(Option<Box<Miss>>);
+pub(crate) struct UncomparedWrite(Option<Box<NearMiss>>);
 
-impl Warnings {
+impl ListenerWarnings {
     pub(super) fn new(
         listener: &str,
         uncompared_writes: RequestCounter,
         slow_writes: RequestCounter,
-    ) -> Warnings {
-        Warnings {
+    ) -> ListenerWarnings {
+        ListenerWarnings {
             listener: listener.into(),
             uncompared_writes,
             slow_writes,
@@ -63,24 +63,24 @@ impl Warnings {
     }
 
     /// Examines the first writes of a burst, and then one a second.
-    pub(crate) fn sample(&self, examine: impl FnOnce() -> Miss) -> Uncompared {
+    pub(crate) fn sample(&self, examine: impl FnOnce() -> NearMiss) -> UncomparedWrite {
         let now = self.began.elapsed().as_secs();
         let next = |until: u64| (until < now + BURST).then_some(until.max(now) + 1);
         let taken = self
             .sampled_until
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
-        Uncompared(taken.is_ok().then(|| Box::new(examine())))
+        UncomparedWrite(taken.is_ok().then(|| Box::new(examine())))
     }
 
     /// Counts a write that has passed, and warns of it if it was examined.
-    pub(crate) fn passed(&self, write: Uncompared, client: IpAddr) {
+    pub(crate) fn passed(&self, write: UncomparedWrite, client: IpAddr) {
         self.uncompared_writes.inc();
         if let Some(miss) = write.0 {
             self.warn(UNCOMPARED, *miss, client);
         }
     }
 
-    /// Whether [`Warnings::signed_for_s3`] has nothing more to say.
+    /// Whether [`ListenerWarnings::signed_for_s3`] has nothing more to say.
     #[inline]
     pub(crate) fn has_seen_s3(&self) -> bool {
         self.has_seen_s3.load(Ordering::Relaxed)
@@ -89,13 +89,13 @@ impl Warnings {
     /// Warns once that a listener without the key `s3` gets requests for S3.
     pub(crate) fn signed_for_s3(&self, subject: String, client: IpAddr) {
         if !self.has_seen_s3.swap(true, Ordering::Relaxed) {
-            self.warn(WITHOUT_S3, Miss::without_rule(subject), client);
+            self.warn(WITHOUT_S3, NearMiss::without_rule(subject), client);
         }
     }
 
     /// Warns of a token that has raised a mark, and that a floor would refuse later.
     pub(crate) fn unordered_token(&self, subject: String, client: IpAddr) {
-        self.warn(UNORDERED, Miss::without_rule(subject), client);
+        self.warn(UNORDERED, NearMiss::without_rule(subject), client);
     }
 
     /// Warns that the store has worked on so many writes for longer than `settle_after` (A4).
@@ -109,17 +109,17 @@ impl Warnings {
             self.kept.lock().retain(|warning| warning.kind != SLOW[0]);
         }
         let subject = format!("{}s > {settle_after:?}", seconds.max(before));
-        self.warn(SLOW, Miss::without_rule(subject), client);
+        self.warn(SLOW, NearMiss::without_rule(subject), client);
     }
 
-    pub(crate) fn all(&self) -> Vec<Warning> {
+    pub(crate) fn all(&self) -> Vec<ListenerWarning> {
         self.kept.lock().clone()
     }
 
-    fn warn(&self, [kind, message, advice]: [&'static str; 3], mut miss: Miss, client: IpAddr) {
-        miss.subject = String::from(&*Text::of(&miss.subject));
-        miss.why = miss.why.map(|why| String::from(&*Text::of(why)));
-        let new = Warning {
+    fn warn(&self, [kind, message, advice]: [&'static str; 3], mut miss: NearMiss, client: IpAddr) {
+        miss.subject = String::from(&*BoundedText::of(&miss.subject));
+        miss.why = miss.why.map(|why| String::from(&*BoundedText::of(why)));
+        let new = ListenerWarning {
             kind,
             message,
             advice,
@@ -142,9 +142,9 @@ impl Warnings {
 
     /// Returns whether the warning is news. Writes that are far from every rule must not hide one that
     /// misses a rule by a letter, so these are kept apart.
-    fn keep(&self, new: &Warning) -> bool {
+    fn keep(&self, new: &ListenerWarning) -> bool {
         let mut kept = self.kept.lock();
-        let is_alike = |old: &Warning| {
+        let is_alike = |old: &ListenerWarning| {
             (old.kind, &old.miss.rule, old.miss.is_close) == (new.kind, &new.miss.rule, new.miss.is_close)
         };
         let of_kind = || (0..kept.len()).filter(|at| kept[*at].kind == new.kind);

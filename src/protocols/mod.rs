@@ -10,27 +10,27 @@ use std::path::Path;
 
 use self::http::Http;
 use self::redis::Redis;
-use self::sql::Database;
+use self::sql::SqlProtocol;
 use self::sql::mysql::Mysql;
 use self::sql::postgres::Postgres;
 use self::tcp::Tcp;
 use crate::config;
-use crate::gate::{Entry, Loaded, entry};
+use crate::gate::{LoadedGateConfig, ProtocolTableEntry, entry};
 
 /// All protocols.
-pub static PROTOCOLS: &[&Entry] = &[
+pub static PROTOCOLS: &[&ProtocolTableEntry] = &[
     &entry::<Http>(),
     &entry::<Tcp>(),
     &entry::<Redis>(),
-    &entry::<Database<Postgres>>(),
-    &entry::<Database<Mysql>>(),
+    &entry::<SqlProtocol<Postgres>>(),
+    &entry::<SqlProtocol<Mysql>>(),
 ];
 
 /// Reads and checks a configuration file. Warnings come with it.
 ///
 /// # Errors
 /// All problems of the file.
-pub fn load(path: &Path) -> Loaded {
+pub fn load(path: &Path) -> LoadedGateConfig {
     config::load(path, PROTOCOLS)
 }
 
@@ -38,6 +38,6 @@ pub fn load(path: &Path) -> Loaded {
 ///
 /// # Errors
 /// All problems of the text.
-pub fn parse(file: &str, text: &str, environment: &dyn Fn(&str) -> Option<String>) -> Loaded {
+pub fn parse(file: &str, text: &str, environment: &dyn Fn(&str) -> Option<String>) -> LoadedGateConfig {
     config::parse(file, text, environment, PROTOCOLS)
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use super::core::{Cores, Id, Message};
+use super::core::{CoreMessage, ListenerId, WorkerCores};
 use crate::observe::paced;
 
 /// Connections that the kernel keeps for us.
@@ -30,12 +30,12 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 
 /// Takes connections for the listener that owns the socket. When no listener owns it any more, the
 /// connections that the kernel has already taken are still served, and then the socket is closed. Each
-/// connection needs one of `places` until it ends. If none is free, clients wait.
+/// connection needs one of `permits` until it ends. If none is free, clients wait.
 pub async fn accept(
     socket: TcpListener,
-    mut owner: watch::Receiver<Option<Id>>,
-    cores: Cores,
-    places: Arc<Semaphore>,
+    mut owner: watch::Receiver<Option<ListenerId>>,
+    cores: WorkerCores,
+    permits: Arc<Semaphore>,
 ) {
     let socket = match tokio::net::TcpListener::from_std(socket) {
         Ok(socket) => socket,
@@ -48,7 +48,7 @@ pub async fn accept(
         return;
     };
     loop {
-        let Some(place) = free_place(&places, &mut owner).await else {
+        let Some(permit) = acquire_permit(&permits, &mut owner).await else {
             return;
         };
         // Neither branch loses anything if the other one wins: an accepted connection is never dropped here.
@@ -62,11 +62,11 @@ pub async fn accept(
         match accepted.and_then(|(stream, peer)| Ok((stream.into_std()?, peer))) {
             Ok((stream, peer)) => {
                 if stream.set_nodelay(true).is_ok() {
-                    cores.least_busy(Message::Serve {
+                    cores.send_to_least_busy(CoreMessage::Serve {
                         stream,
                         peer,
                         listener,
-                        place,
+                        permit,
                     });
                 }
             }
@@ -81,19 +81,19 @@ pub async fn accept(
 }
 
 /// Waits for a free place. `None` if the socket has lost its owner before that.
-async fn free_place(
-    places: &Arc<Semaphore>,
-    owner: &mut watch::Receiver<Option<Id>>,
+async fn acquire_permit(
+    permits: &Arc<Semaphore>,
+    owner: &mut watch::Receiver<Option<ListenerId>>,
 ) -> Option<OwnedSemaphorePermit> {
-    if let Ok(place) = Arc::clone(places).try_acquire_owned() {
-        return Some(place);
+    if let Ok(permit) = Arc::clone(permits).try_acquire_owned() {
+        return Some(permit);
     }
     paced!(
         warn,
         "new clients wait until another client leaves: the process may not open more files; raise `ulimit -n`, or systemd's LimitNOFILE"
     );
     tokio::select! {
-        place = Arc::clone(places).acquire_owned() => place.ok(),
+        permit = Arc::clone(permits).acquire_owned() => permit.ok(),
         _ = owner.wait_for(Option::is_none) => None,
     }
 }

@@ -9,14 +9,14 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 
-use super::declaration::{Declaration, Declared, LISTS_BYTES_MAX, List};
+use super::declaration::{DeclaredListener, DeclaredRules, GateDeclaration, LISTS_BYTES_MAX};
 use crate::base::TokenFormat;
-use crate::decide::rules::{Kinds, LockNames, Renaming};
-use crate::gate::{Config, ReadSettings, Settings};
+use crate::decide::rules::{LockNames, RenameEffect, TokenKinds};
+use crate::gate::{AnySettings, GateConfig, SettingsParser};
 
 /// Why this gate asks. It decides what the operator has to do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Occasion {
+pub(super) enum AgreementOccasion {
     Start,
     /// A gate goes on with rules that have served before.
     Resume,
@@ -25,18 +25,22 @@ pub(super) enum Occasion {
 }
 
 /// The rules that this gate runs, or is about to.
-pub(super) struct Proposal {
+pub(super) struct RulesProposal {
     /// Its first state counts. The other one only brings lists that other gates may have left out.
-    own: Declaration,
-    readers: HashMap<&'static str, ReadSettings>,
-    occasion: Occasion,
+    own: GateDeclaration,
+    readers: HashMap<&'static str, SettingsParser>,
+    occasion: AgreementOccasion,
 }
 
-impl Proposal {
-    pub(super) fn new(own: Declaration, config: &Config, occasion: Occasion) -> Proposal {
+impl RulesProposal {
+    pub(super) fn new(
+        own: GateDeclaration,
+        config: &GateConfig,
+        occasion: AgreementOccasion,
+    ) -> RulesProposal {
         let listeners = config.listeners.iter();
         let readers = listeners.map(|one| (one.listener.protocol, one.settings.reader()));
-        Proposal {
+        RulesProposal {
             own,
             readers: readers.collect(),
             occasion,
@@ -45,18 +49,18 @@ impl Proposal {
 
     /// What speaks against running beside the gate that has declared `text`, with the cure.
     pub(super) fn objection(&self, text: &str) -> Option<String> {
-        let Some(other) = Declaration::read(text) else {
+        let Some(other) = GateDeclaration::read(text) else {
             return Some(UNREADABLE.to_owned());
         };
-        let comparison = Comparison {
+        let comparison = GateComparison {
             proposal: self,
             lists: [&self.own.lists, &other.lists],
             read: RefCell::default(),
         };
         let own = &self.own.states[0];
-        let check = |theirs: &Vec<Declared>| {
+        let check = |theirs: &Vec<DeclaredListener>| {
             comparison.check_kinds(own, theirs)?;
-            if self.occasion == Occasion::Start {
+            if self.occasion == AgreementOccasion::Start {
                 check_locks(own, theirs)?;
             }
             comparison.check_names(own, theirs)
@@ -66,11 +70,11 @@ impl Proposal {
 
     /// The differences from that gate that don't keep this one from serving.
     pub(super) fn warnings(&self, text: &str) -> BTreeSet<String> {
-        let Some(other) = Declaration::read(text) else {
+        let Some(other) = GateDeclaration::read(text) else {
             return BTreeSet::new();
         };
         let (own, theirs) = (&self.own.states[0], &other.states[0]);
-        let warning = |mine: &Declared| {
+        let warning = |mine: &DeclaredListener| {
             let its = counterpart(mine, own, theirs)?;
             let Some((here, there)) = mine.reading.as_ref().zip(its.reading.as_ref()) else {
                 return Some(UNKNOWN.to_owned());
@@ -106,7 +110,7 @@ impl Proposal {
 }
 
 /// The other gate may also be paused or dead, with writes under way.
-fn rename_warning(mine: &Declared, its: &Declared) -> Option<String> {
+fn rename_warning(mine: &DeclaredListener, its: &DeclaredListener) -> Option<String> {
     (mine.rules != its.rules && mine.earlier.contains(&its.rules)).then(|| {
         format!(
             "listener {}: another gate has the earlier names, so merged resources don't wait for its writes yet; reload it \
@@ -117,10 +121,10 @@ fn rename_warning(mine: &Declared, its: &Declared) -> Option<String> {
 }
 
 /// The digest of a list of rules, and the `s3.domains` of its listener.
-type Version = (String, Option<Vec<String>>);
+type RulesVersion = (String, Option<Vec<String>>);
 
 /// The present rules of a listener, and then its earlier ones. Without both listeners' `s3`, neither one's counts.
-fn versions(listener: &Declared, beside: &Declared) -> Vec<Version> {
+fn versions(listener: &DeclaredListener, beside: &DeclaredListener) -> Vec<RulesVersion> {
     let reading = beside.reading.as_ref().and(listener.reading.as_ref());
     let digests = [&listener.rules].into_iter().chain(&listener.earlier).enumerate();
     let domains = |at: usize| reading?.s3.get(at)?.clone();
@@ -130,25 +134,27 @@ fn versions(listener: &Declared, beside: &Declared) -> Vec<Version> {
 }
 
 /// The comparison with one other gate. Each `Err` is an objection.
-struct Comparison<'c> {
-    proposal: &'c Proposal,
-    lists: [&'c BTreeMap<String, List>; 2],
+struct GateComparison<'c> {
+    proposal: &'c RulesProposal,
+    lists: [&'c BTreeMap<String, DeclaredRules>; 2],
     /// The lists that were read so far.
-    read: RefCell<HashMap<Version, Rc<dyn Settings>>>,
+    read: RefCell<HashMap<RulesVersion, Rc<dyn AnySettings>>>,
 }
 
-impl Comparison<'_> {
-    fn check_kinds(&self, own: &[Declared], theirs: &[Declared]) -> Result<(), String> {
-        let fences = |listeners: &[Declared]| -> Result<Vec<_>, String> {
+impl GateComparison<'_> {
+    fn check_kinds(&self, own: &[DeclaredListener], theirs: &[DeclaredListener]) -> Result<(), String> {
+        let fences = |listeners: &[DeclaredListener]| -> Result<Vec<_>, String> {
             let mut all = Vec::new();
             for listener in listeners {
                 all.extend(self.list(listener, &listener.rules)?.fences(&listener.name));
             }
             Ok(all)
         };
-        let kinds = Kinds::of(fences(own)?);
+        let kinds = TokenKinds::of(fences(own)?);
         let theirs = fences(theirs)?;
-        let mut conflicts = theirs.iter().filter_map(|its| Some((its, kinds.rival(its)?)));
+        let mut conflicts = theirs
+            .iter()
+            .filter_map(|its| Some((its, kinds.conflicting_fence(its)?)));
         let Some((its, mine)) = conflicts.next() else {
             return Ok(());
         };
@@ -167,12 +173,15 @@ impl Comparison<'_> {
     }
 
     /// Compares the listeners that may get the same requests: counterparts, and those with the same backend.
-    fn check_names(&self, own: &[Declared], theirs: &[Declared]) -> Result<(), String> {
+    fn check_names(&self, own: &[DeclaredListener], theirs: &[DeclaredListener]) -> Result<(), String> {
         for mine in own {
             let its_counterpart = counterpart(mine, own, theirs);
             for its in theirs.iter().filter(|its| its.protocol == mine.protocol) {
                 let are_counterparts = its_counterpart == Some(its);
-                let begins = matches!(self.proposal.occasion, Occasion::Start | Occasion::Resume);
+                let begins = matches!(
+                    self.proposal.occasion,
+                    AgreementOccasion::Start | AgreementOccasion::Resume
+                );
                 if are_counterparts && begins && self.lacks_names_of(mine, its) {
                     return Err(old_names(its));
                 }
@@ -193,41 +202,49 @@ impl Comparison<'_> {
 
     /// Whether the other listener keeps earlier names that a start doesn't have. A holder from before their change is
     /// known only under them. A start gets them from the memo, unless the other gate has none or they may not fit into it.
-    fn lacks_names_of(&self, mine: &Declared, its: &Declared) -> bool {
+    fn lacks_names_of(&self, mine: &DeclaredListener, its: &DeclaredListener) -> bool {
         let are_stored =
             its.reading.is_some() && its.earlier.iter().all(|digest| self.list(its, digest).is_ok());
         !its.earlier.is_empty() && mine.earlier.is_empty() && !are_stored && !self.keeps_names_of(its, mine)
     }
 
     /// Whether each request that both listeners fence has a name at both.
-    fn share_names(&self, one: &Declared, other: &Declared) -> Result<bool, String> {
+    fn share_names(&self, one: &DeclaredListener, other: &DeclaredListener) -> Result<bool, String> {
         Ok(!self.differ(Some(one), other)?
             || self.keeps_names_of(one, other)
             || self.keeps_names_of(other, one))
     }
 
-    fn keeps_names_of(&self, keeper: &Declared, other: &Declared) -> bool {
-        (1..=keeper.earlier.len()).any(|at| self.renaming((keeper, at), other) == Ok(Renaming::Same))
+    fn keeps_names_of(&self, keeper: &DeclaredListener, other: &DeclaredListener) -> bool {
+        (1..=keeper.earlier.len()).any(|at| self.renaming((keeper, at), other) == Ok(RenameEffect::Same))
     }
 
     /// Whether the present rules of two listeners may give a request different names.
-    fn differ(&self, one: Option<&Declared>, other: &Declared) -> Result<bool, String> {
+    fn differ(&self, one: Option<&DeclaredListener>, other: &DeclaredListener) -> Result<bool, String> {
         let renaming = one.map(|one| self.renaming((one, 0), other)).transpose()?;
-        Ok(renaming == Some(Renaming::Renamed))
+        Ok(renaming == Some(RenameEffect::Renamed))
     }
 
     /// What one of a listener's [`versions`] does with the requests that the present rules of `other` fence.
-    fn renaming(&self, (one, at): (&Declared, usize), other: &Declared) -> Result<Renaming, String> {
+    fn renaming(
+        &self,
+        (one, at): (&DeclaredListener, usize),
+        other: &DeclaredListener,
+    ) -> Result<RenameEffect, String> {
         let (after, before) = (&versions(one, other)[at], &versions(other, one)[0]);
         if after == before {
-            return Ok(Renaming::Same);
+            return Ok(RenameEffect::Same);
         }
         let before = self.settings(other, before)?;
         let renaming = self.settings(other, after)?.renaming(&*before);
         renaming.ok_or_else(|| UNREADABLE.to_owned())
     }
 
-    fn settings(&self, listener: &Declared, version: &Version) -> Result<Rc<dyn Settings>, String> {
+    fn settings(
+        &self,
+        listener: &DeclaredListener,
+        version: &RulesVersion,
+    ) -> Result<Rc<dyn AnySettings>, String> {
         if let Some(settings) = self.read.borrow().get(version) {
             return Ok(Rc::clone(settings));
         }
@@ -235,14 +252,14 @@ impl Comparison<'_> {
             .list(listener, &version.0)?
             .configuration(version.1.as_deref());
         let reader = self.proposal.readers.get(&*listener.protocol);
-        let settings: Rc<dyn Settings> = reader.and_then(|read| read(&text)).ok_or(UNREADABLE)?.into();
+        let settings: Rc<dyn AnySettings> = reader.and_then(|read| read(&text)).ok_or(UNREADABLE)?.into();
         self.read
             .borrow_mut()
             .insert(version.clone(), Rc::clone(&settings));
         Ok(settings)
     }
 
-    fn list(&self, listener: &Declared, digest: &str) -> Result<&List, String> {
+    fn list(&self, listener: &DeclaredListener, digest: &str) -> Result<&DeclaredRules, String> {
         let list = self.lists.iter().find_map(|lists| lists.get(digest));
         list.ok_or_else(|| {
             format!(
@@ -257,8 +274,8 @@ impl Comparison<'_> {
 
 /// Two gates with different locks for a resource would compare the numbers of both with one mark. No gate can serve
 /// both locks, so a reload only warns: otherwise no gate could be the first to change.
-fn check_locks(own: &[Declared], theirs: &[Declared]) -> Result<(), String> {
-    let entries = |listeners: &[Declared]| -> Vec<LockNames> {
+fn check_locks(own: &[DeclaredListener], theirs: &[DeclaredListener]) -> Result<(), String> {
+    let entries = |listeners: &[DeclaredListener]| -> Vec<LockNames> {
         let reading = listeners.first().and_then(|listener| listener.reading.as_ref());
         let locks = reading.into_iter().flat_map(|reading| &reading.locks);
         locks
@@ -287,7 +304,11 @@ fn check_locks(own: &[Declared], theirs: &[Declared]) -> Result<(), String> {
 
 /// The listener among `others` that stands for one of `all`. It has the same name, or else the same port and a name
 /// that `all` doesn't have.
-fn counterpart<'d>(listener: &Declared, all: &[Declared], others: &'d [Declared]) -> Option<&'d Declared> {
+fn counterpart<'d>(
+    listener: &DeclaredListener,
+    all: &[DeclaredListener],
+    others: &'d [DeclaredListener],
+) -> Option<&'d DeclaredListener> {
     let mut others = others.iter().filter(|other| other.protocol == listener.protocol);
     let same_name = others.clone().find(|other| other.name == listener.name);
     same_name.or_else(|| {
@@ -295,7 +316,7 @@ fn counterpart<'d>(listener: &Declared, all: &[Declared], others: &'d [Declared]
     })
 }
 
-fn old_names(its: &Declared) -> String {
+fn old_names(its: &DeclaredListener) -> String {
     format!(
         "its listener {:?} still fences under earlier names of resources, so a holder from before their change could pass \
          at this gate; start this gate with the earlier rules and reload it, or end the rename with `fencegate reload \
@@ -304,15 +325,15 @@ fn old_names(its: &Declared) -> String {
     )
 }
 
-fn other_names(mine: &Declared, its: &Declared, occasion: Occasion) -> String {
-    let cure = match occasion {
-        Occasion::Start | Occasion::Resume => {
+fn other_names(mine: &DeclaredListener, its: &DeclaredListener, occasion: AgreementOccasion) -> String {
+    let hint = match occasion {
+        AgreementOccasion::Start | AgreementOccasion::Resume => {
             "give this gate the rules of the running gates; to rename resources, reload each gate with the new rules"
         }
-        Occasion::Reload => {
+        AgreementOccasion::Reload => {
             "first bring all gates to the same rules, then reload each of them with the new ones"
         }
-        Occasion::ForgetOldNames => {
+        AgreementOccasion::ForgetOldNames => {
             "reload every gate, also this one, with the new rules before you use --forget-old-names; a gate that was \
              killed counts until its owner_ttl is over"
         }
@@ -323,7 +344,7 @@ fn other_names(mine: &Declared, its: &Declared, occasion: Occasion) -> String {
     };
     format!(
         "its listener {:?} names some resources differently from this gate's listener {:?}{cause}, so an old holder could pass \
-         at one of the two; {cure}",
+         at one of the two; {hint}",
         its.name, mine.name
     )
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
 
-use super::succession::One;
-use crate::config::{Listener, OwnPassword};
-use crate::gate::Config;
-use crate::net::{Refreshed, Watched};
-use crate::observe::{Metrics, NO_LISTENER, Side, TlsFiles};
+use super::succession::ConfiguredListener;
+use crate::config::{ListenerConfig, OwnPassword};
+use crate::gate::GateConfig;
+use crate::net::{RefreshOutcome, WatchedFiles};
+use crate::observe::{Metrics, NO_LISTENER, TlsFileMetrics, TlsSide};
 
 /// The files are read again each time. Notifications of the system would miss changes on network file systems
 /// and in folders that are replaced as a whole.
@@ -18,32 +18,32 @@ const PERIOD: Duration = Duration::from_secs(1);
 
 /// All files of a configuration.
 #[derive(Debug)]
-pub struct Certificates {
+pub struct SecretFileWatcher {
     tls: Vec<CertificateFiles>,
     credentials: Vec<CredentialFiles>,
-    with_clients: Vec<Arc<Listener>>,
+    with_clients: Vec<Arc<ListenerConfig>>,
 }
 
 #[derive(Debug)]
 struct CredentialFiles {
     listener: Arc<str>,
-    watched: Arc<dyn Watched>,
+    watched: Arc<dyn WatchedFiles>,
     in_use: Gauge,
 }
 
 #[derive(Debug)]
 struct CertificateFiles {
     listener: Arc<str>,
-    side: Side,
-    watched: Arc<dyn Watched>,
-    metrics: TlsFiles,
+    side: TlsSide,
+    watched: Arc<dyn WatchedFiles>,
+    metrics: TlsFileMetrics,
 }
 
-impl Certificates {
+impl SecretFileWatcher {
     /// The files that the configuration names.
-    pub fn of(config: &Config, metrics: &Metrics) -> Certificates {
+    pub fn of(config: &GateConfig, metrics: &Metrics) -> SecretFileWatcher {
         let mut all = Vec::new();
-        let mut add = |listener: &str, side, watched: Arc<dyn Watched>| {
+        let mut add = |listener: &str, side, watched: Arc<dyn WatchedFiles>| {
             let metrics = metrics.tls.files(listener, side);
             metrics.taken(watched.not_after());
             all.push(CertificateFiles {
@@ -54,27 +54,29 @@ impl Certificates {
             });
         };
         if let Some(tls) = &config.admin.tls {
-            add(NO_LISTENER, Side::Admin, Arc::clone(tls) as _);
+            add(NO_LISTENER, TlsSide::Admin, Arc::clone(tls) as _);
         }
-        for listener in config.listeners.iter().map(|one| &one.listener) {
+        for listener in config.listeners.iter().map(|configured| &configured.listener) {
             if let Some(tls) = &listener.tls {
-                add(&listener.name, Side::Clients, Arc::clone(tls) as _);
+                add(&listener.name, TlsSide::Clients, Arc::clone(tls) as _);
             }
             if let Some(tls) = &listener.upstream.tls {
-                add(&listener.name, Side::Backend, Arc::clone(tls) as _);
+                add(&listener.name, TlsSide::Backend, Arc::clone(tls) as _);
             }
             let backend_tls = listener.upstream.tls.as_ref();
             if let Some(tls) = listener.sentinels.as_ref().and_then(|access| access.tls.as_ref())
                 && !backend_tls.is_some_and(|other| Arc::ptr_eq(tls, other))
             {
                 let name = format!("{}/sentinels", listener.name);
-                add(&name, Side::Backend, Arc::clone(tls) as _);
+                add(&name, TlsSide::Backend, Arc::clone(tls) as _);
             }
         }
         let credentials = config
             .listeners
             .iter()
-            .flat_map(|one| secrets_of(one).map(move |watched| (Arc::clone(&one.listener.name), watched)))
+            .flat_map(|configured| {
+                secrets_of(configured).map(move |watched| (Arc::clone(&configured.listener.name), watched))
+            })
             .map(|(listener, watched)| {
                 let in_use = metrics.tls.credentials_in_use(&listener);
                 in_use.set(1);
@@ -84,8 +86,11 @@ impl Certificates {
                     in_use,
                 }
             });
-        let listeners = config.listeners.iter().map(|one| Arc::clone(&one.listener));
-        Certificates {
+        let listeners = config
+            .listeners
+            .iter()
+            .map(|configured| Arc::clone(&configured.listener));
+        SecretFileWatcher {
             tls: all,
             with_clients: listeners
                 .filter(|listener| listener.access.checks_logins())
@@ -101,16 +106,16 @@ impl Certificates {
         }
         loop {
             tokio::time::sleep(PERIOD).await;
-            let looked = tokio::task::spawn_blocking(move || {
-                self.tls.iter().for_each(CertificateFiles::look);
-                self.credentials.iter().for_each(CredentialFiles::look);
+            let refreshed = tokio::task::spawn_blocking(move || {
+                self.tls.iter().for_each(CertificateFiles::refresh);
+                self.credentials.iter().for_each(CredentialFiles::refresh);
                 self.with_clients
                     .iter()
-                    .for_each(|listener| look_at_clients(listener));
+                    .for_each(|listener| refresh_clients(listener));
                 self
             });
-            match looked.await {
-                Ok(looked) => self = looked,
+            match refreshed.await {
+                Ok(refreshed) => self = refreshed,
                 Err(error) => {
                     tracing::error!(%error, "the certificates and credentials are no longer checked for changes: restart fencegate after a change");
                     return;
@@ -121,63 +126,66 @@ impl Certificates {
 }
 
 /// The files with which the gate logs in. A role has a task of its own.
-fn secrets_of(one: &One) -> impl Iterator<Item = Arc<dyn Watched>> {
-    let listener = &one.listener;
+fn secrets_of(configured: &ConfiguredListener) -> impl Iterator<Item = Arc<dyn WatchedFiles>> {
+    let listener = &configured.listener;
     let of_sentinels = listener.sentinels.iter().flat_map(|access| &access.login);
     let passwords = listener
         .own_password
         .iter()
         .chain(of_sentinels.map(|(_, password)| password));
-    let credentials = one.settings.credentials().filter(|_| listener.role.is_none());
+    let credentials = configured
+        .settings
+        .credentials()
+        .filter(|_| listener.role.is_none());
     credentials
         .into_iter()
         .chain(passwords.filter_map(OwnPassword::watched))
 }
 
-fn look_at_clients(Listener { name, access, .. }: &Listener) {
+fn refresh_clients(ListenerConfig { name, access, .. }: &ListenerConfig) {
     let listener = &**name;
     for client in &access.clients {
         let client_login = &*client.name;
         match client.refresh() {
-            Refreshed::Same => {}
-            Refreshed::Taken => tracing::info!(
+            RefreshOutcome::Same => {}
+            RefreshOutcome::Taken => tracing::info!(
                 listener,
                 client_login,
                 "a client's login has changed: the gate takes only the new one"
             ),
-            Refreshed::Refused(unfit) => {
-                tracing::error!(listener, client_login, problem = %unfit, "a client's file can't be used: the gate refuses this client until the file is corrected");
+            RefreshOutcome::Refused(error) => {
+                tracing::error!(listener, client_login, problem = %error, "a client's file can't be used: the gate refuses this client until the file is corrected");
             }
         }
     }
 }
 
 impl CredentialFiles {
-    fn look(&self) {
+    fn refresh(&self) {
         let listener = &*self.listener;
         match self.watched.refresh() {
-            Refreshed::Same => {}
-            Refreshed::Taken => {
+            RefreshOutcome::Same => {}
+            RefreshOutcome::Taken => {
                 self.in_use.set(1);
                 tracing::info!(
                     listener,
                     "the credentials have changed: the gate uses the new ones"
                 );
             }
-            Refreshed::Refused(unfit) => {
+            RefreshOutcome::Refused(error) => {
                 self.in_use.set(0);
-                tracing::error!(listener, file = unfit.key, problem = %unfit, "the credentials have changed and can't be used: the earlier ones stay in use");
+                tracing::error!(listener, file = error.key, problem = %error, "the credentials have changed and can't be used: the earlier ones stay in use");
             }
         }
     }
 }
 
 impl CertificateFiles {
-    fn look(&self) {
+    fn refresh(&self) {
         let (listener, side) = (&*self.listener, self.side.as_str());
         match self.watched.refresh() {
-            Refreshed::Same => {}
-            Refreshed::Taken => {
+            RefreshOutcome::Same => {}
+            RefreshOutcome::Taken => {
                 self.metrics.taken(self.watched.not_after());
                 tracing::info!(
                     listener,
@@ -185,9 +193,9 @@ impl CertificateFiles {
                     "the certificates have changed: new connections use them"
                 );
             }
-            Refreshed::Refused(unfit) => {
+            RefreshOutcome::Refused(error) => {
                 self.metrics.refused();
-                tracing::error!(listener, side, file = unfit.key, problem = %unfit, "the certificates have changed and can't be used: the earlier ones stay in use");
+                tracing::error!(listener, side, file = error.key, problem = %error, "the certificates have changed and can't be used: the earlier ones stay in use");
             }
         }
     }

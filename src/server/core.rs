@@ -12,23 +12,23 @@ use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::task::{self, AbortHandle, JoinSet};
 
-use crate::base::Idle;
-use crate::gate::{AnyGate, Part};
+use crate::base::IdleFlag;
+use crate::gate::{AnyGate, CoreListener};
 use crate::net::SplicePipe;
 
 /// The number of a listener. It is never used for another listener.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Id(pub usize);
+pub struct ListenerId(pub usize);
 
 /// What a core is told.
 #[derive(Debug)]
-pub enum Message {
+pub enum CoreMessage {
     /// There is a new listener, with this gate.
-    Open(Id, Arc<dyn AnyGate>),
+    Open(ListenerId, Arc<dyn AnyGate>),
     /// New requests to this listener are for this gate.
-    Replace(Id, Arc<dyn AnyGate>),
+    Replace(ListenerId, Arc<dyn AnyGate>),
     /// This listener takes no more connections.
-    Leave(Id),
+    StopAccepting(ListenerId),
     /// Serve this connection.
     Serve {
         /// The client's socket, non-blocking.
@@ -36,14 +36,14 @@ pub enum Message {
         /// Where the client is.
         peer: SocketAddr,
         /// The listener that has taken it.
-        listener: Id,
+        listener: ListenerId,
         /// Its place among the clients, given back when the connection ends.
-        place: OwnedSemaphorePermit,
+        permit: OwnedSemaphorePermit,
     },
     /// Close idle connections at once, and the others after their present request.
     Close,
     /// Reset idle connections to the backends, because this instance is no longer the owner.
-    Disown,
+    OwnershipLost,
     /// Answer, to show that this core still works.
     Ping(oneshot::Sender<()>),
     /// Drop this value, to show that this core is between two turns of its tasks.
@@ -54,19 +54,19 @@ pub enum Message {
 
 /// All cores of the process.
 #[derive(Clone, Debug)]
-pub struct Cores(Arc<[Arc<Core>]>);
+pub struct WorkerCores(Arc<[Arc<WorkerCore>]>);
 
 #[derive(Debug)]
-struct Core {
-    sender: mpsc::UnboundedSender<Message>,
+struct WorkerCore {
+    sender: mpsc::UnboundedSender<CoreMessage>,
     /// Connections that this core has and that have not ended.
     connections: AtomicUsize,
     ended: tokio::sync::Semaphore,
 }
 
-impl Cores {
+impl WorkerCores {
     /// Starts a thread for each core of the machine that this process may use.
-    pub fn start() -> io::Result<Cores> {
+    pub fn start() -> io::Result<WorkerCores> {
         let count = std::thread::available_parallelism().map_or(1, usize::from);
         let mut cores = Vec::new();
         for index in 0..count {
@@ -76,7 +76,7 @@ impl Cores {
                 .enable_all()
                 .build()?;
             let (sender, messages) = mpsc::unbounded_channel();
-            let core = Arc::new(Core {
+            let core = Arc::new(WorkerCore {
                 sender,
                 connections: AtomicUsize::new(0),
                 ended: tokio::sync::Semaphore::new(0),
@@ -90,11 +90,11 @@ impl Cores {
                     core.ended.add_permits(1);
                 })?;
         }
-        Ok(Cores(cores.into()))
+        Ok(WorkerCores(cores.into()))
     }
 
     /// Hands a connection to the core with the fewest.
-    pub fn least_busy(&self, message: Message) {
+    pub fn send_to_least_busy(&self, message: CoreMessage) {
         let core = self
             .0
             .iter()
@@ -108,7 +108,7 @@ impl Cores {
     }
 
     /// Tells every core.
-    pub fn tell(&self, message: impl Fn() -> Message) {
+    pub fn broadcast(&self, message: impl Fn() -> CoreMessage) {
         for core in self.0.iter() {
             let _ended_already = core.sender.send(message());
         }
@@ -117,8 +117,8 @@ impl Cores {
     /// Waits for an answer of every core. False if a core has ended. While a core hangs, this doesn't return.
     pub async fn are_alive(&self) -> bool {
         for core in self.0.iter() {
-            let (ping, answer) = oneshot::channel();
-            if core.sender.send(Message::Ping(ping)).is_err() || answer.await.is_err() {
+            let (ping, response) = oneshot::channel();
+            if core.sender.send(CoreMessage::Ping(ping)).is_err() || response.await.is_err() {
                 return false;
             }
         }
@@ -147,78 +147,78 @@ impl Cores {
 }
 
 /// A connection that is being served.
-struct Client {
+struct ServedConnection {
     task: AbortHandle,
-    state: Arc<Idle>,
-    listener: Id,
-    _place: OwnedSemaphorePermit,
+    state: Arc<IdleFlag>,
+    listener: ListenerId,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// This core's part of a listener.
-struct Local {
-    part: Box<dyn Part>,
+struct LocalListener {
+    part: Box<dyn CoreListener>,
     clients: usize,
     /// Since when it takes no more connections.
     left_at: Option<Instant>,
 }
 
-/// How long after [`Message::Leave`] a core may still get connections that the listener's socket has taken
+/// How long after [`CoreMessage::StopAccepting`] a core may still get connections that the listener's socket has taken
 /// before.
 const LAST_CLIENTS_MAX: Duration = Duration::from_secs(10);
 
-impl Local {
+impl LocalListener {
     fn is_over(&self) -> bool {
         self.clients == 0 && self.left_at.is_some_and(|at| at.elapsed() > LAST_CLIENTS_MAX)
     }
 }
 
 /// One core's life.
-async fn run(mut messages: mpsc::UnboundedReceiver<Message>, connections: &AtomicUsize) {
-    let mut listeners: HashMap<Id, Local> = HashMap::new();
+async fn run(mut messages: mpsc::UnboundedReceiver<CoreMessage>, connections: &AtomicUsize) {
+    let mut listeners: HashMap<ListenerId, LocalListener> = HashMap::new();
     let mut tasks = JoinSet::new();
-    let mut clients: HashMap<task::Id, Client> = HashMap::new();
+    let mut clients: HashMap<task::Id, ServedConnection> = HashMap::new();
     let mut tick = tokio::time::interval(Duration::from_secs(1));
     loop {
         // No branch loses anything if another one wins.
         tokio::select! {
             message = messages.recv() => match message {
-                Some(Message::Serve { stream, peer, listener, place }) => {
+                Some(CoreMessage::Serve { stream, peer, listener, permit }) => {
                     let stream = tokio::net::TcpStream::from_std(stream);
                     let (Ok(stream), Some(local)) = (stream, listeners.get_mut(&listener)) else {
                         connections.fetch_sub(1, Ordering::Release);
                         continue;
                     };
-                    let state = Arc::new(Idle::default());
+                    let state = Arc::new(IdleFlag::default());
                     let task = tasks.spawn(local.part.serve(stream, peer, Arc::clone(&state)));
                     local.clients += 1;
-                    let client = Client { task, state, listener, _place: place };
+                    let client = ServedConnection { task, state, listener, _permit: permit };
                     clients.insert(client.task.id(), client);
                 }
-                Some(Message::Open(id, gate)) => {
-                    let local = Local { part: gate.part(), clients: 0, left_at: None };
+                Some(CoreMessage::Open(id, gate)) => {
+                    let local = LocalListener { part: gate.part(), clients: 0, left_at: None };
                     listeners.insert(id, local);
                 }
-                Some(Message::Replace(id, gate)) => {
+                Some(CoreMessage::Replace(id, gate)) => {
                     if let Some(local) = listeners.get(&id) {
                         local.part.replace(gate);
                     }
                 }
-                Some(Message::Leave(id)) => {
+                Some(CoreMessage::StopAccepting(id)) => {
                     if let Some(local) = listeners.get_mut(&id) {
                         local.left_at = Some(Instant::now());
                     }
                 }
-                Some(Message::Close) => {
-                    for client in clients.values().filter(|client| client.state.doom()) {
+                Some(CoreMessage::Close) => {
+                    for client in clients.values().filter(|client| client.state.close_if_idle()) {
                         client.task.abort();
                     }
                 }
-                Some(Message::Disown) => listeners.values().for_each(|local| local.part.reset()),
-                Some(Message::Ping(answer)) => {
-                    let _nobody_waits = answer.send(());
+                Some(CoreMessage::OwnershipLost) => listeners.values().for_each(|local| local.part.reset()),
+                Some(CoreMessage::Ping(response)) => {
+                    let _nobody_waits = response.send(());
                 }
-                Some(Message::Release(value)) => drop(value),
-                Some(Message::Abort) | None => break,
+                Some(CoreMessage::Release(value)) => drop(value),
+                Some(CoreMessage::Abort) | None => break,
             },
             Some(ended) = tasks.join_next_with_id() => {
                 let id = match ended {
@@ -250,14 +250,14 @@ async fn run(mut messages: mpsc::UnboundedReceiver<Message>, connections: &Atomi
 
 #[cfg(test)]
 mod tests {
-    use super::{Cores, Message};
+    use super::{CoreMessage, WorkerCores};
 
     #[tokio::test]
     async fn the_end_of_one_core_is_noticed() {
-        let cores = Cores::start().unwrap();
+        let cores = WorkerCores::start().unwrap();
         assert!(cores.are_alive().await);
-        cores.0.last().unwrap().sender.send(Message::Abort).unwrap();
+        cores.0.last().unwrap().sender.send(CoreMessage::Abort).unwrap();
         assert!(!cores.are_alive().await);
-        cores.tell(|| Message::Abort);
+        cores.broadcast(|| CoreMessage::Abort);
     }
 }

@@ -1,7 +1,7 @@
 //! The *declaration* of a gate: what decides the names of its resources and the kinds of its tokens. With
 //! `store.active: all`, each gate keeps it in etcd as JSON, for the other gates to compare.
 //!
-//! It has each listener's name, port, backend and [`Reading`], and of each rule the keys in [`RULE_KEYS`]. These hold no
+//! It has each listener's name, port, backend and [`RequestParsing`], and of each rule the keys in [`RULE_KEYS`]. These hold no
 //! password and no file's content.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -11,24 +11,24 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::succession::One;
+use super::succession::ConfiguredListener;
 use crate::base::TokenFormat;
-use crate::decide::rules::{Fenced, Mode, Shape, ShapePart};
-use crate::gate::Config;
+use crate::decide::rules::{FenceSummary, NameShape, RuleMode, ShapePart};
+use crate::gate::GateConfig;
 
 /// What one gate declares.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Declaration {
+pub(super) struct GateDeclaration {
     format: u64,
     /// The listeners. During a reload there are two states: the one before it, and the one after it.
-    pub(super) states: Vec<Vec<Declared>>,
+    pub(super) states: Vec<Vec<DeclaredListener>>,
     /// The lists of rules by their digests. A text leaves out those that don't fit into it.
-    pub(super) lists: BTreeMap<String, List>,
+    pub(super) lists: BTreeMap<String, DeclaredRules>,
 }
 
 /// One listener.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct Declared {
+pub(super) struct DeclaredListener {
     pub(super) name: String,
     pub(super) protocol: String,
     pub(super) port: u16,
@@ -38,12 +38,12 @@ pub(super) struct Declared {
     /// The digests of the earlier rules under whose names it fences too.
     pub(super) earlier: Vec<String>,
     /// Versions up to 0.6.0 neither write nor read it. It is no part of a list, so all versions have the same digests.
-    pub(super) reading: Option<Reading>,
+    pub(super) reading: Option<RequestParsing>,
 }
 
 /// The keys outside of the rules that decide how a listener reads a request.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct Reading {
+pub(super) struct RequestParsing {
     /// `s3.domains` for the present rules, and then for each of the earlier ones.
     pub(super) s3: Vec<Option<Vec<String>>>,
     /// The `resource` and the `lock` of each entry of `locks`.
@@ -54,70 +54,70 @@ pub(super) struct Reading {
 
 /// All that is needed to name a listener's requests again.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(super) struct Description {
-    pub(super) list: List,
+pub(super) struct RulesDescription {
+    pub(super) list: DeclaredRules,
     pub(super) s3: Option<Vec<String>>,
 }
 
 /// The rules of one listener.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(super) struct List {
+pub(super) struct DeclaredRules {
     pub(super) protocol: String,
     /// As a configuration has them.
     pub(super) rules: Vec<Value>,
     /// For gates that have no listener of this protocol, and so can't read the rules.
-    names: Vec<Names>,
+    names: Vec<DeclaredResource>,
 }
 
 /// The resources that a rule enforces tokens for.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-struct Names {
+struct DeclaredResource {
     resource: String,
-    parts: Vec<Part>,
+    parts: Vec<DeclaredNamePart>,
     fold_case: bool,
     pairs: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Part {
+enum DeclaredNamePart {
     Text(String),
     Segment,
     Any,
 }
 
-impl Declaration {
+impl GateDeclaration {
     /// Of a configuration whose rules have taken over the earlier ones. `shown` is the configuration as JSON.
-    pub(super) fn of(config: &Config, shown: &Value) -> Declaration {
+    pub(super) fn of(config: &GateConfig, shown: &Value) -> GateDeclaration {
         let (mut lists, locks) = (BTreeMap::new(), locks_of(config, shown));
         let entries = shown["locks"].as_array().into_iter().flatten();
         let required = entries.filter(|entry| entry["required"] == true);
         let required = required.filter_map(|entry| entry["resource"].as_str()).collect();
-        let declare = |(index, one): (usize, &One)| {
+        let declare = |(index, configured): (usize, &ConfiguredListener)| {
             let shown = &shown["listeners"][index];
-            let all = Description::all_of(one, shown);
-            let reading = Reading {
+            let all = RulesDescription::all_of(configured, shown);
+            let reading = RequestParsing {
                 s3: all.iter().map(|description| description.s3.clone()).collect(),
                 locks: locks.clone(),
-                others: other_keys(one, shown, &required),
+                others: other_keys(configured, shown, &required),
             };
-            let mut digests = all.into_iter().map(|Description { list, .. }| {
+            let mut digests = all.into_iter().map(|RulesDescription { list, .. }| {
                 let digest = digest_of(&json!(list).to_string());
                 lists.insert(digest.clone(), list);
                 digest
             });
-            Declared {
-                name: one.listener.name.to_string(),
-                protocol: one.listener.protocol.to_owned(),
-                port: one.listener.bind.port(),
-                upstream: one.listener.upstream.to_string(),
+            DeclaredListener {
+                name: configured.listener.name.to_string(),
+                protocol: configured.listener.protocol.to_owned(),
+                port: configured.listener.bind.port(),
+                upstream: configured.listener.upstream.to_string(),
                 rules: digests.next().unwrap_or_default(),
                 earlier: digests.collect(),
                 reading: Some(reading),
             }
         };
         let listeners = config.listeners.iter().enumerate().map(declare).collect();
-        Declaration {
+        GateDeclaration {
             format: FORMAT,
             states: vec![listeners],
             lists,
@@ -125,7 +125,7 @@ impl Declaration {
     }
 
     /// Of a gate that reloads from `before` to this.
-    pub(super) fn after(&self, before: &Declaration) -> Declaration {
+    pub(super) fn after(&self, before: &GateDeclaration) -> GateDeclaration {
         let mut both = self.clone();
         both.states.extend(before.states.iter().cloned());
         both.states.dedup();
@@ -150,20 +150,23 @@ impl Declaration {
     }
 
     /// Reads another gate's text. `None` if this version doesn't write such a text.
-    pub(super) fn read(text: &str) -> Option<Declaration> {
-        let read = serde_json::from_str::<Declaration>(text).ok()?;
+    pub(super) fn read(text: &str) -> Option<GateDeclaration> {
+        let read = serde_json::from_str::<GateDeclaration>(text).ok()?;
         (read.format == FORMAT && !read.states.is_empty()).then_some(read)
     }
 }
 
-impl Description {
+impl RulesDescription {
     /// Of the listener's rules, and then of the earlier ones whose names it keeps. `shown` is the listener as JSON.
-    pub(super) fn all_of(one: &One, shown: &Value) -> Vec<Description> {
+    pub(super) fn all_of(configured: &ConfiguredListener, shown: &Value) -> Vec<RulesDescription> {
         let present = || {
-            let (list, s3) = (List::of(one, &shown["rules"]), one.settings.s3_domains());
-            json!(Description { list, s3 }).to_string()
+            let (list, s3) = (
+                DeclaredRules::of(configured, &shown["rules"]),
+                configured.settings.s3_domains(),
+            );
+            json!(RulesDescription { list, s3 }).to_string()
         };
-        let texts = one.settings.descriptions(&present).into_iter();
+        let texts = configured.settings.descriptions(&present).into_iter();
         texts
             .map(|text| serde_json::from_str(&text).expect("it was written from this type"))
             .collect()
@@ -171,7 +174,7 @@ impl Description {
 }
 
 /// The `resource` and the `lock` of each entry of `locks`, sorted. `shown` is the configuration as JSON.
-pub(super) fn locks_of(config: &Config, shown: &Value) -> Vec<[String; 2]> {
+pub(super) fn locks_of(config: &GateConfig, shown: &Value) -> Vec<[String; 2]> {
     let entries = shown["locks"]
         .as_array()
         .into_iter()
@@ -188,10 +191,14 @@ pub(super) fn locks_of(config: &Config, shown: &Value) -> Vec<[String; 2]> {
 }
 
 /// `required` has the resources of the entries of `locks` with that key.
-fn other_keys(one: &One, shown: &Value, required: &BTreeSet<&str>) -> BTreeMap<String, Value> {
+fn other_keys(
+    configured: &ConfiguredListener,
+    shown: &Value,
+    required: &BTreeSet<&str>,
+) -> BTreeMap<String, Value> {
     let methods = shown["safe_methods"].as_array().into_iter().flatten();
     let methods: BTreeSet<_> = methods.filter_map(Value::as_str).collect();
-    let hex = one
+    let hex = configured
         .fences
         .iter()
         .filter(|(_, fence)| fence.format == TokenFormat::Hex);
@@ -203,7 +210,7 @@ fn other_keys(one: &One, shown: &Value, required: &BTreeSet<&str>) -> BTreeMap<S
         ("format: hex", json!(hex)),
     ];
     // The oldest gate forgets marks for all.
-    let durations: BTreeSet<_> = one
+    let durations: BTreeSet<_> = configured
         .fences
         .iter()
         .filter_map(|(_, fence)| Some((fence.shape.as_str(), fence.shape.forget_after?)))
@@ -211,7 +218,7 @@ fn other_keys(one: &One, shown: &Value, required: &BTreeSet<&str>) -> BTreeMap<S
     let forgetting =
         (!durations.is_empty()).then(|| ("forget_after", json!(digest_of(&json!(durations).to_string()))));
     // Earlier versions don't know these keys, so they are declared only where they are in use.
-    let added = &one.listener.added;
+    let added = &configured.listener.added;
     let in_use = [
         added.keeps_slashes.then(|| ("encoded_slashes", json!("keep"))),
         added.allows_override.then(|| ("method_override", json!("allow"))),
@@ -224,13 +231,15 @@ fn other_keys(one: &One, shown: &Value, required: &BTreeSet<&str>) -> BTreeMap<S
         .collect()
 }
 
-impl List {
-    fn of(one: &One, rules: &Value) -> List {
-        let fences = one.fences.iter().map(|(_, fence)| fence);
-        let names = fences.filter(|fence| fence.mode == Mode::Enforce).map(Names::of);
+impl DeclaredRules {
+    fn of(configured: &ConfiguredListener, rules: &Value) -> DeclaredRules {
+        let fences = configured.fences.iter().map(|(_, fence)| fence);
+        let names = fences
+            .filter(|fence| fence.mode == RuleMode::Enforce)
+            .map(DeclaredResource::of);
         let mut seen = HashSet::new();
-        List {
-            protocol: one.listener.protocol.to_owned(),
+        DeclaredRules {
+            protocol: configured.listener.protocol.to_owned(),
             rules: rules.as_array().into_iter().flatten().map(naming_keys).collect(),
             names: names.filter(|names| seen.insert(names.clone())).collect(),
         }
@@ -256,7 +265,7 @@ impl List {
             listener["rules"] = self.rules.iter().enumerate().map(named).collect();
         } else if matches!(&*self.protocol, "postgres" | "mysql") {
             // Only then may these listeners lack rules.
-            listener["mode"] = Mode::Observe.as_str().into();
+            listener["mode"] = RuleMode::Observe.as_str().into();
         }
         let whole = json!({ "version": 1, "store": { "kind": "memory" }, "listeners": [listener] });
         format!("{whole:#}")
@@ -276,22 +285,22 @@ impl List {
     }
 
     /// The fences that enforce. Their rule is `listener`.
-    pub(super) fn fences(&self, listener: &str) -> impl Iterator<Item = Fenced> {
+    pub(super) fn fences(&self, listener: &str) -> impl Iterator<Item = FenceSummary> {
         let rule = Arc::<str>::from(listener);
         let formats = self.formats();
         self.names.iter().map(move |names| {
             let parts = names.parts.iter().map(|part| match part {
-                Part::Text(text) => ShapePart::Text(text.as_str().into()),
-                Part::Segment => ShapePart::Segment,
-                Part::Any => ShapePart::Any,
+                DeclaredNamePart::Text(text) => ShapePart::Text(text.as_str().into()),
+                DeclaredNamePart::Segment => ShapePart::Segment,
+                DeclaredNamePart::Any => ShapePart::Any,
             });
             let format = formats
                 .get(&Some(&*names.resource))
                 .or_else(|| formats.get(&None));
-            Fenced {
+            FenceSummary {
                 rule: Arc::clone(&rule),
-                mode: Mode::Enforce,
-                shape: Shape::new(&names.resource, parts),
+                mode: RuleMode::Enforce,
+                shape: NameShape::new(&names.resource, parts),
                 format: match names.pairs {
                     true => TokenFormat::Pair,
                     false => format.copied().unwrap_or_default(),
@@ -302,14 +311,14 @@ impl List {
     }
 }
 
-impl Names {
-    fn of(fence: &Fenced) -> Names {
+impl DeclaredResource {
+    fn of(fence: &FenceSummary) -> DeclaredResource {
         let parts = fence.shape.parts(false).map(|part| match part {
-            ShapePart::Text(text) => Part::Text(text.into()),
-            ShapePart::Segment => Part::Segment,
-            ShapePart::Any => Part::Any,
+            ShapePart::Text(text) => DeclaredNamePart::Text(text.into()),
+            ShapePart::Segment => DeclaredNamePart::Segment,
+            ShapePart::Any => DeclaredNamePart::Any,
         });
-        Names {
+        DeclaredResource {
             resource: fence.shape.as_str().to_owned(),
             parts: parts.collect(),
             fold_case: fence.fold_case,
@@ -354,7 +363,9 @@ fn without_variables(value: Value) -> Value {
         Value::Array(all) => all.into_iter().map(without_variables).collect(),
         Value::Object(all) => {
             let members = all.into_iter();
-            members.map(|(key, one)| (key, without_variables(one))).collect()
+            members
+                .map(|(key, configured)| (key, without_variables(configured)))
+                .collect()
         }
         other => other,
     }

@@ -21,7 +21,7 @@ pub fn raise_limit() -> io::Result<u64> {
 
 /// How many open files each part of the process may have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Shares {
+pub struct FileBudget {
     /// Connections of clients.
     pub clients: usize,
     /// Connections to backends.
@@ -39,15 +39,15 @@ const ADMIN_MAX: usize = 256;
 const FILES_MAX: usize = 1 << 30;
 const PIPES_MAX: usize = 128;
 
-impl Shares {
+impl FileBudget {
     /// Divides `files_max` files, of which `open` are already open and stay open.
-    pub fn of(files_max: u64, open: usize) -> Shares {
+    pub fn of(files_max: u64, open: usize) -> FileBudget {
         let files_max = usize::try_from(files_max).unwrap_or(usize::MAX).min(FILES_MAX);
         let free = files_max.saturating_sub(open + SPARE);
         let admin = (free / 8).clamp(4, ADMIN_MAX);
         let pipes = (free / 32).min(PIPES_MAX);
         let pairs = free.saturating_sub(admin + 2 * pipes) / 2;
-        Shares {
+        FileBudget {
             clients: pairs.max(1),
             backends: pairs.max(1),
             admin,
@@ -72,12 +72,12 @@ pub fn outlive_size_limit() {
 
 #[cfg(test)]
 mod tests {
-    use super::{FILES_MAX, SPARE, Shares};
+    use super::{FILES_MAX, FileBudget, SPARE};
 
     #[test]
     fn the_shares_never_add_up_to_more_than_there_is() {
         for files_max in (100..3000).chain([65_536, 1 << 20, u64::MAX]) {
-            let shares = Shares::of(files_max, 30);
+            let shares = FileBudget::of(files_max, 30);
             let used = shares.clients + shares.backends + shares.admin + 2 * shares.pipes + 30 + SPARE;
             assert!(used as u64 <= files_max, "{files_max}: {shares:?}");
             assert!(

@@ -2,7 +2,7 @@
 //! has two values: an old holder's `33` would count as 51, and pass the mark 34.
 
 use crate::base::TokenFormat;
-use crate::decide::rules::{FenceIndex, Fenced, Mode};
+use crate::decide::rules::{FenceIndex, FenceSummary, RuleMode};
 
 /// A resource that has had tokens of the other format.
 #[derive(Debug, thiserror::Error)]
@@ -13,7 +13,7 @@ use crate::decide::rules::{FenceIndex, Fenced, Mode};
     before.as_str(),
     after.as_str()
 )]
-pub(super) struct OtherFormat {
+pub(super) struct FormatChangeError {
     resource: String,
     before: TokenFormat,
     after: TokenFormat,
@@ -21,17 +21,18 @@ pub(super) struct OtherFormat {
 
 /// `earlier` has the latest fences first. A fence is compared only with those before its own last use.
 pub(super) fn check_formats(
-    earlier: impl Iterator<Item = Fenced>,
-    present: impl Iterator<Item = Fenced>,
-) -> Result<(), OtherFormat> {
-    let counts = |fence: &Fenced| fence.mode == Mode::Enforce && fence.format != TokenFormat::Pair;
+    earlier: impl Iterator<Item = FenceSummary>,
+    present: impl Iterator<Item = FenceSummary>,
+) -> Result<(), FormatChangeError> {
+    let counts = |fence: &FenceSummary| fence.mode == RuleMode::Enforce && fence.format != TokenFormat::Pair;
     let earlier = FenceIndex::of(earlier.filter(counts));
     for new in present.filter(counts) {
-        let decides = |old: &Fenced| old.format != new.format || old.shape.as_str() == new.shape.as_str();
-        if let Some((_, old)) = earlier.first_like_with(&new, decides)
+        let decides =
+            |old: &FenceSummary| old.format != new.format || old.shape.as_str() == new.shape.as_str();
+        if let Some((_, old)) = earlier.first_overlapping_with(&new, decides)
             && old.format != new.format
         {
-            return Err(OtherFormat {
+            return Err(FormatChangeError {
                 resource: new.shape.as_str().to_owned(),
                 before: old.format,
                 after: new.format,

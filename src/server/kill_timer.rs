@@ -1,4 +1,4 @@
-//! A timer of the kernel that kills this process if it is paused past its lease (S16). [`KillTime`] says when.
+//! A timer of the kernel that kills this process if it is paused past its lease (S16). [`KillDeadline`] says when.
 //!
 //! Only the cores send fenced bytes, and no task awaits anything between its check of the ownership and its send. So a
 //! core confirms a stop by taking its next message. A request does nothing for this.
@@ -10,53 +10,54 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::core::{Cores, Message};
+use super::core::{CoreMessage, WorkerCores};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
-use crate::decide::owner::KillTime;
-use crate::marks::ledger::etcd::Watchdog;
+use crate::decide::owner::KillDeadline;
+use crate::marks::ledger::etcd::ValidityWatchdog;
 
 /// The timer of one tenure.
 #[derive(Debug)]
 pub(super) struct KillTimer {
     timer: Arc<KernelTimer>,
-    cores: Cores,
+    cores: WorkerCores,
 }
 
 /// All cores share one for each stop. The stop is confirmed when the last core has dropped it.
 #[derive(Debug)]
-struct Confirmation(Arc<KernelTimer>);
+struct StopConfirmation(Arc<KernelTimer>);
 
 /// A POSIX timer that sends SIGKILL, on the clock of [`boot_now`].
 #[derive(Debug)]
 struct KernelTimer {
     id: libc::timer_t,
-    time: Mutex<KillTime>,
+    time: Mutex<KillDeadline>,
 }
 
 impl KillTimer {
     /// A timer that is not armed.
-    pub(super) fn new(cores: Cores) -> io::Result<KillTimer> {
+    pub(super) fn new(cores: WorkerCores) -> io::Result<KillTimer> {
         let timer = Arc::new(KernelTimer::new()?);
         Ok(KillTimer { timer, cores })
     }
 }
 
-impl Watchdog for KillTimer {
+impl ValidityWatchdog for KillTimer {
     fn allow(&self, until: Moment) {
         self.timer.change(|time| time.allow(until));
     }
 
     fn stop(&self) {
         self.timer.change(|time| time.stop(boot_now()));
-        let confirmation = Arc::new(Confirmation(Arc::clone(&self.timer)));
-        self.cores.tell(|| Message::Release(confirmation.clone()));
+        let confirmation = Arc::new(StopConfirmation(Arc::clone(&self.timer)));
+        self.cores
+            .broadcast(|| CoreMessage::Release(confirmation.clone()));
     }
 }
 
-impl Drop for Confirmation {
+impl Drop for StopConfirmation {
     fn drop(&mut self) {
-        self.0.change(KillTime::confirm);
+        self.0.change(KillDeadline::confirm);
     }
 }
 
@@ -78,7 +79,7 @@ impl KernelTimer {
         Ok(KernelTimer { id, time })
     }
 
-    fn change(&self, change: impl FnOnce(&mut KillTime)) {
+    fn change(&self, change: impl FnOnce(&mut KillDeadline)) {
         // The lock is held during the call, so that the kernel gets the changes in their order.
         let mut time = self.time.lock();
         change(&mut time);

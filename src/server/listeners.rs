@@ -8,81 +8,81 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
-use super::Failure;
+use super::ServerError;
 use super::accept::{accept, listen};
-use super::core::{Cores, Id, Message};
-use super::succession::{One, leads_to, may_share_data, successors};
-use crate::config::Listener;
-use crate::decide::rules::Fenced;
-use crate::gate::{AnyGate, GateContext, Phase, SessionState, Siblings};
+use super::core::{CoreMessage, ListenerId, WorkerCores};
+use super::succession::{ConfiguredListener, leads_to, may_share_data, successors};
+use crate::config::ListenerConfig;
+use crate::decide::rules::FenceSummary;
+use crate::gate::{AnyGate, GateContext, ListenerPhase, SessionState, SiblingGates};
 use crate::marks::keeper::CurrentKeeper;
 use crate::observe::Metrics;
 
 /// All listeners of the process.
 #[derive(Debug)]
-pub struct Listeners {
+pub struct ListenerSet {
     current_keeper: Arc<CurrentKeeper>,
     metrics: Arc<Metrics>,
-    cores: Cores,
+    cores: WorkerCores,
     /// One place for each client.
-    places: Arc<Semaphore>,
-    sockets: Vec<Socket>,
-    open: Vec<Open>,
+    permits: Arc<Semaphore>,
+    sockets: Vec<ListeningSocket>,
+    open: Vec<OpenListener>,
     /// Listeners that a new configuration left out, and that still have connections.
-    left_out: Vec<Weak<Phase>>,
+    left_out: Vec<Weak<ListenerPhase>>,
     /// Gates that a reload has replaced or removed, and that may still have sessions.
-    retired: Vec<Retired>,
+    retired: Vec<RetiredGate>,
     /// The gates of `open`, for each other.
-    siblings: Arc<Siblings>,
+    siblings: Arc<SiblingGates>,
     next: usize,
 }
 
 /// Sockets that no listener has yet.
-type Fresh = Vec<(SocketAddr, std::net::TcpListener)>;
+type NewSockets = Vec<(SocketAddr, std::net::TcpListener)>;
 
 /// A socket that takes connections.
 #[derive(Debug)]
-struct Socket {
+struct ListeningSocket {
     bind: SocketAddr,
     /// The listener that gets the connections. `None` closes the socket.
-    owner: watch::Sender<Option<Id>>,
+    owner: watch::Sender<Option<ListenerId>>,
     accepting: JoinHandle<()>,
 }
 
 /// A listener that takes requests.
 #[derive(Debug)]
-struct Open {
-    id: Id,
-    listener: Arc<Listener>,
+struct OpenListener {
+    id: ListenerId,
+    listener: Arc<ListenerConfig>,
     gate: Arc<dyn AnyGate>,
-    phase: Arc<Phase>,
+    phase: Arc<ListenerPhase>,
     /// The number of its rules.
     rules: usize,
-    fences: Vec<Fenced>,
+    fences: Vec<FenceSummary>,
 }
 
 /// A gate of an earlier configuration.
 #[derive(Debug)]
-struct Retired {
-    id: Id,
-    listener: Arc<Listener>,
+struct RetiredGate {
+    id: ListenerId,
+    listener: Arc<ListenerConfig>,
     gate: Weak<dyn AnyGate>,
-    fences: Vec<Fenced>,
+    fences: Vec<FenceSummary>,
 }
 
-impl Listeners {
+impl ListenerSet {
     /// None yet.
     pub fn new(
         current_keeper: Arc<CurrentKeeper>,
         metrics: Arc<Metrics>,
-        cores: Cores,
+        cores: WorkerCores,
         clients_max: usize,
-    ) -> Listeners {
-        Listeners {
+    ) -> ListenerSet {
+        ListenerSet {
             current_keeper,
             metrics,
             cores,
-            places: Arc::new(Semaphore::new(clients_max)),
+            permits: Arc::new(Semaphore::new(clients_max)),
             sockets: Vec::new(),
             open: Vec::new(),
             left_out: Vec::new(),
@@ -96,18 +96,18 @@ impl Listeners {
     /// of the listeners whose requests are also fenced under earlier names, unless `forget_old_names` is set.
     pub fn replace(
         &mut self,
-        all: &[One],
-        fresh: Fresh,
+        all: &[ConfiguredListener],
+        new_sockets: NewSockets,
         shutdown_timeout: Duration,
         forget_old_names: bool,
     ) -> Vec<String> {
         let before = std::mem::take(&mut self.open);
         let listeners: Vec<_> = before.iter().map(|open| (&*open.listener, open.rules)).collect();
-        for (one, successor) in all.iter().zip(successors(all, &listeners)) {
+        for (configured, successor) in all.iter().zip(successors(all, &listeners)) {
             let predecessors = successor.predecessors.iter();
             let gates: Vec<_> = predecessors.map(|at| &*before[*at].gate).collect();
             let replaced = successor.replaced.map(|at| &before[at]);
-            let open = self.open(one, replaced, &gates, shutdown_timeout, forget_old_names);
+            let open = self.open(configured, replaced, &gates, shutdown_timeout, forget_old_names);
             self.open.push(open);
         }
         self.siblings
@@ -121,26 +121,26 @@ impl Listeners {
                 "no longer listening: requests under way may finish"
             );
             gone.phase.drain();
-            self.cores.tell(|| Message::Leave(gone.id));
+            self.cores.broadcast(|| CoreMessage::StopAccepting(gone.id));
             self.left_out.push(Arc::downgrade(&gone.phase));
         }
         self.left_out.retain(|phase| phase.strong_count() > 0);
         self.retired.retain(|retired| retired.gate.strong_count() > 0);
-        self.retired.extend(before.into_iter().map(|old| Retired {
+        self.retired.extend(before.into_iter().map(|old| RetiredGate {
             id: old.id,
             gate: Arc::downgrade(&old.gate),
             listener: old.listener,
             fences: old.fences,
         }));
-        self.point_sockets(fresh);
+        self.assign_sockets(new_sockets);
         let keeps = self.open.iter().filter(|open| open.gate.keeps_old_names());
         keeps.map(|open| open.listener.name.to_string()).collect()
     }
 
     /// Ends the sessions under earlier configurations that could write past the rules of `all`, the listeners
-    /// that were given to [`Listeners::replace`] last. Returns their number.
-    pub fn end_outdated_sessions(&self, all: &[One]) -> usize {
-        let end = |retired: &Retired| {
+    /// that were given to [`ListenerSet::replace`] last. Returns their number.
+    pub fn end_outdated_sessions(&self, all: &[ConfiguredListener]) -> usize {
+        let end = |retired: &RetiredGate| {
             let latest = self.open.iter().find(|open| open.id == retired.id);
             // While a listener stays with its backend, its new sessions can pass other listeners' rules too.
             let has_left = latest.is_none_or(|latest| {
@@ -150,8 +150,9 @@ impl Listeners {
                     .url
                     .includes(&retired.listener.upstream.url)
             });
-            let overlapping = self.open.iter().zip(all).filter(|(open, one)| {
-                open.id == retired.id || has_left && may_share_data(&retired.listener, &retired.fences, one)
+            let overlapping = self.open.iter().zip(all).filter(|(open, configured)| {
+                open.id == retired.id
+                    || has_left && may_share_data(&retired.listener, &retired.fences, configured)
             });
             let overlapping: Vec<_> = overlapping.map(|(open, _)| &*open.gate).collect();
             let gate = retired.gate.upgrade()?;
@@ -179,9 +180,9 @@ impl Listeners {
     }
 
     /// Waits until the stores have no more work that earlier rules let pass and the present ones would fence. Gives a
-    /// warning if that takes longer than `patience`.
-    pub async fn wait_for_loose_sessions(&self, patience: Duration) -> Option<String> {
-        let deadline = Instant::now() + patience;
+    /// warning if that takes longer than `timeout`.
+    pub async fn wait_for_loose_sessions(&self, timeout: Duration) -> Option<String> {
+        let deadline = Instant::now() + timeout;
         loop {
             let gates = self.retired.iter().filter_map(|retired| retired.gate.upgrade());
             let count: usize = gates.map(|gate| gate.loose_sessions()).sum();
@@ -199,37 +200,37 @@ impl Listeners {
         }
     }
 
-    /// Listens on addresses that are new, for [`Listeners::replace`].
+    /// Listens on addresses that are new, for [`ListenerSet::replace`].
     ///
     /// # Errors
     /// The process can't listen on an address. Then nothing has changed.
-    pub fn listen_anew(&self, all: &[One]) -> Result<Fresh, Failure> {
+    pub fn bind_new_addresses(&self, all: &[ConfiguredListener]) -> Result<NewSockets, ServerError> {
         let is_open = |bind: SocketAddr| self.sockets.iter().any(|socket| socket.bind == bind);
-        let mut fresh = Vec::new();
-        for listener in all.iter().map(|one| &one.listener) {
+        let mut new_sockets = Vec::new();
+        for listener in all.iter().map(|configured| &configured.listener) {
             if is_open(listener.bind) {
                 continue;
             }
-            let socket = listen(listener.bind).map_err(|source| Failure::Bind {
+            let socket = listen(listener.bind).map_err(|source| ServerError::Bind {
                 what: format!("listener {}", listener.name),
                 address: listener.bind,
                 source,
             })?;
             tracing::info!(listener = &*listener.name, bind = %listener.bind, backend = %listener.upstream, "listening");
-            fresh.push((listener.bind, socket));
+            new_sockets.push((listener.bind, socket));
         }
-        Ok(fresh)
+        Ok(new_sockets)
     }
 
     /// Makes the gate of a listener, and tells the cores.
     fn open(
         &mut self,
-        one: &One,
-        before: Option<&Open>,
+        configured: &ConfiguredListener,
+        before: Option<&OpenListener>,
         predecessors: &[&dyn AnyGate],
         shutdown_timeout: Duration,
         forget_old_names: bool,
-    ) -> Open {
+    ) -> OpenListener {
         let phase = before.map(|open| Arc::clone(&open.phase)).unwrap_or_default();
         let context = GateContext {
             phase: Arc::clone(&phase),
@@ -238,7 +239,9 @@ impl Listeners {
             shutdown_timeout,
             forget_old_names,
         };
-        let gate = one.settings.merged_gate(&one.listener, &context, predecessors);
+        let gate = configured
+            .settings
+            .merged_gate(&configured.listener, &context, predecessors);
         gate.join(&self.siblings);
         let id = match before {
             Some(open) => {
@@ -247,37 +250,38 @@ impl Listeners {
                 for earlier in retired.chain([Arc::clone(&open.gate)]) {
                     gate.prepare_for_sessions_of(&*earlier);
                 }
-                self.cores.tell(|| Message::Replace(open.id, Arc::clone(&gate)));
+                self.cores
+                    .broadcast(|| CoreMessage::Replace(open.id, Arc::clone(&gate)));
                 open.id
             }
             None => {
-                let id = Id(self.next);
+                let id = ListenerId(self.next);
                 self.next += 1;
-                self.cores.tell(|| Message::Open(id, Arc::clone(&gate)));
+                self.cores.broadcast(|| CoreMessage::Open(id, Arc::clone(&gate)));
                 id
             }
         };
-        Open {
+        OpenListener {
             id,
-            listener: Arc::clone(&one.listener),
+            listener: Arc::clone(&configured.listener),
             gate,
             phase,
-            rules: one.rules,
-            fences: one.fences.iter().map(|(_, fence)| fence.clone()).collect(),
+            rules: configured.rules,
+            fences: configured.fences.iter().map(|(_, fence)| fence.clone()).collect(),
         }
     }
 
     /// Assigns each socket to its listener, and closes sockets without a listener. The cores must know all
     /// gates before this.
-    fn point_sockets(&mut self, fresh: Fresh) {
+    fn assign_sockets(&mut self, new_sockets: NewSockets) {
         let owner_of = |bind: SocketAddr| {
             let owner = self.open.iter().find(|open| open.listener.bind == bind);
             owner.map(|open| open.id)
         };
-        for (bind, socket) in fresh {
+        for (bind, socket) in new_sockets {
             let (owner, owner_seen) = watch::channel(owner_of(bind));
-            let accepting = accept(socket, owner_seen, self.cores.clone(), Arc::clone(&self.places));
-            self.sockets.push(Socket {
+            let accepting = accept(socket, owner_seen, self.cores.clone(), Arc::clone(&self.permits));
+            self.sockets.push(ListeningSocket {
                 bind,
                 owner,
                 accepting: tokio::spawn(accepting),
@@ -291,7 +295,7 @@ impl Listeners {
     }
 
     /// All listeners with their gates.
-    pub fn gates(&self) -> impl Iterator<Item = (Arc<Listener>, Arc<dyn AnyGate>)> {
+    pub fn gates(&self) -> impl Iterator<Item = (Arc<ListenerConfig>, Arc<dyn AnyGate>)> {
         self.open
             .iter()
             .map(|open| (Arc::clone(&open.listener), Arc::clone(&open.gate)))
@@ -303,8 +307,8 @@ impl Listeners {
     }
 
     /// The sessions have had their time to finish: they get only a moment after the listeners have closed.
-    pub fn hurry(&self) {
-        self.phases().for_each(|phase| phase.hurry());
+    pub fn shorten_grace(&self) {
+        self.phases().for_each(|phase| phase.shorten_grace());
     }
 
     /// Takes the drain back while a long stop serves all clients, or begins it again.
@@ -329,14 +333,14 @@ impl Listeners {
         }
     }
 
-    /// Undoes [`Listeners::stop_accepting`]. `all` are the present listeners.
+    /// Undoes [`ListenerSet::stop_accepting`]. `all` are the present listeners.
     ///
     /// # Errors
     /// The process can't listen on an address.
-    pub fn accept_again(&mut self, all: &[One]) -> Result<(), Failure> {
+    pub fn accept_again(&mut self, all: &[ConfiguredListener]) -> Result<(), ServerError> {
         if self.sockets.is_empty() {
-            let fresh = self.listen_anew(all)?;
-            self.point_sockets(fresh);
+            let new_sockets = self.bind_new_addresses(all)?;
+            self.assign_sockets(new_sockets);
         }
         Ok(())
     }
@@ -345,10 +349,10 @@ impl Listeners {
     pub async fn close(&mut self) {
         self.stop_accepting().await;
         self.phases().for_each(|phase| phase.close());
-        self.cores.tell(|| Message::Close);
+        self.cores.broadcast(|| CoreMessage::Close);
     }
 
-    fn phases(&self) -> impl Iterator<Item = Arc<Phase>> {
+    fn phases(&self) -> impl Iterator<Item = Arc<ListenerPhase>> {
         let open = self.open.iter().map(|open| Arc::clone(&open.phase));
         open.chain(self.left_out.iter().filter_map(Weak::upgrade))
     }

@@ -16,16 +16,18 @@ mod agreement;
 mod certificates;
 mod core;
 mod declaration;
+mod discovery;
 mod empty_start;
 mod files;
 mod formats;
 mod heap;
 mod kill_timer;
+mod ledger;
 mod listeners;
-mod names;
 mod naming;
-mod note;
+mod naming_entries;
 mod overtime;
+mod ownership;
 mod probe;
 mod proof;
 mod reload;
@@ -36,35 +38,35 @@ mod session_wait;
 mod signals;
 mod spellings;
 mod stop;
-mod store;
 mod succession;
 mod summary;
 mod systemd;
-mod tenure;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use self::discovery::DiscoveryRecord;
 pub use self::files::outlive_size_limit;
-pub(crate) use self::note::Note;
+pub(crate) use self::ledger::check_folder;
+pub use self::ledger::settings;
 pub use self::reload::compare;
 pub(crate) use self::reload::keys_for_restart;
-use self::running::Running;
-use self::signals::Signals;
-pub(crate) use self::store::check_folder;
-pub use self::store::settings;
+use self::running::RunningServer;
+use self::signals::ProcessSignals;
 pub(crate) use self::summary::summary;
-use self::systemd::Systemd;
-use crate::config::{self, Store};
-use crate::decide::owner::GRACE;
-use crate::gate::{Config, Loaded};
+use self::systemd::SystemdNotifier;
+use crate::config::{self, LedgerConfig};
+use crate::decide::owner::KILL_GRACE;
+use crate::gate::{GateConfig, LoadedGateConfig};
 use crate::marks::keeper::Keeper;
-use crate::marks::ledger::{SettleAfter, StoreError, etcd, file};
+use crate::marks::ledger::{LedgerError, SettleAfter, etcd, file};
 use crate::net::task;
-use crate::observe::log::Lines;
+use crate::observe::log::LogHandle;
 use crate::observe::{Metrics, record};
+#[doc(hidden)]
+pub use crate::released::names::server::*;
 
 /// Where the configuration comes from. A reload reads it again.
 #[derive(Clone, Debug)]
@@ -72,7 +74,7 @@ pub struct Source {
     /// The file.
     pub path: PathBuf,
     /// What reads and checks it.
-    pub load: fn(&Path) -> Loaded,
+    pub load: fn(&Path) -> LoadedGateConfig,
 }
 
 /// What becomes of a process that is paused past its lease in etcd.
@@ -86,31 +88,31 @@ pub(crate) enum OnPause {
 
 impl OnPause {
     /// What the configuration asks of `fencegate serve`.
-    pub(crate) fn of(config: &Config) -> OnPause {
-        match config.behaviour().dies_when_paused && matches!(config.store, Store::Etcd(_)) {
+    pub(crate) fn of(config: &GateConfig) -> OnPause {
+        match config.behaviour().dies_when_paused && matches!(config.store, LedgerConfig::Etcd(_)) {
             true => OnPause::Die,
             false => OnPause::GoOn,
         }
     }
 
     /// How long after the end of its ownership a write of this process may still take effect.
-    fn settle_after(self, config: &Config) -> Duration {
+    fn settle_after(self, config: &GateConfig) -> Duration {
         match self {
             OnPause::GoOn => config.settle_after_max(),
-            OnPause::Die => config.settle_after_max().saturating_add(GRACE),
+            OnPause::Die => config.settle_after_max().saturating_add(KILL_GRACE),
         }
     }
 }
 
 /// Why a gate could not start, or did not end cleanly.
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
+pub enum ServerError {
     /// The store is damaged, taken by another instance, or out of reach.
     #[error(transparent)]
-    Open(#[from] file::OpenError),
+    Open(#[from] file::FileOpenError),
     /// The store in etcd can't be read, or what is configured for it can't be used.
     #[error(transparent)]
-    OpenEtcd(#[from] etcd::OpenError),
+    OpenEtcd(#[from] etcd::EtcdOpenError),
     /// The store has marks that can't be compared with the tokens of the rules, or memos that can't be read. Or it
     /// has no marks, while there are some beside the configuration. Or it lacks those of `store.id`.
     #[error("{0}")]
@@ -130,7 +132,7 @@ pub enum Failure {
     System(#[from] std::io::Error),
     /// The store could not be closed cleanly.
     #[error("the marks could not be closed: {0}")]
-    Close(#[from] StoreError),
+    Close(#[from] LedgerError),
     /// Writes were still in flight or in doubt. The next start treats this as a crash.
     #[error(
         "stopped with {in_flight} writes in flight, {in_doubt} in doubt and {hold_ms} ms of the wait after a crash left: \
@@ -150,36 +152,46 @@ pub enum Failure {
 /// Unlike `fencegate serve`, it never has the process killed, so a paused gate can send late in any `version`.
 ///
 /// # Errors
-/// [`Failure`]: it could not start, or its stop was unclean.
-pub fn run(config: Config, source: Source, log: Lines) -> Result<(), Failure> {
+/// [`ServerError`]: it could not start, or its stop was unclean.
+pub fn run(config: GateConfig, source: Source, log: LogHandle) -> Result<(), ServerError> {
     run_with(OnPause::GoOn, config, source, log)
 }
 
 /// The same for a program that may be killed.
-pub(crate) fn run_with(on_pause: OnPause, config: Config, source: Source, log: Lines) -> Result<(), Failure> {
+pub(crate) fn run_with(
+    on_pause: OnPause,
+    config: GateConfig,
+    source: Source,
+    log: LogHandle,
+) -> Result<(), ServerError> {
     if let Some(why) = missed_marks(&config.store, &source.path) {
-        return Err(Failure::OtherKinds(why));
+        return Err(ServerError::OtherKinds(why));
     }
     task::runtime()?.block_on(serve(on_pause, config, source, log))
 }
 
 /// Why a gate with the configuration `file` must not begin a new store.
-pub(crate) fn missed_marks(store: &Store, file: &Path) -> Option<String> {
-    let Store::File { path: folder } = store else {
+pub(crate) fn missed_marks(store: &LedgerConfig, file: &Path) -> Option<String> {
+    let LedgerConfig::File { path: folder } = store else {
         return None;
     };
     let why = config::missed_marks(folder, file)?;
     Some(format!("{}: store.path: {why}", file.display()))
 }
 
-async fn serve(on_pause: OnPause, config: Config, source: Source, log: Lines) -> Result<(), Failure> {
-    let signals = Signals::new(log.clone())?;
-    let systemd = Systemd::from_environment();
+async fn serve(
+    on_pause: OnPause,
+    config: GateConfig,
+    source: Source,
+    log: LogHandle,
+) -> Result<(), ServerError> {
+    let signals = ProcessSignals::new(log.clone())?;
+    let systemd = SystemdNotifier::from_environment();
     systemd.starting().await;
     let metrics = Arc::new(Metrics::new());
-    let opened = store::open(&config, on_pause, &metrics)?;
+    let opened = ledger::open(&config, on_pause, &metrics)?;
     let mut closer = opened.closer();
-    let outcome = match Running::start(
+    let outcome = match RunningServer::start(
         config,
         source,
         opened,
@@ -190,7 +202,7 @@ async fn serve(on_pause: OnPause, config: Config, source: Source, log: Lines) ->
     )
     .await
     {
-        Ok(running) => running.operate(signals, &mut closer).await,
+        Ok(running) => running.serve_until_stop(signals, &mut closer).await,
         Err(failure) => Err(failure),
     };
     metrics.log_repeated_refusals(true);
@@ -203,15 +215,15 @@ async fn serve(on_pause: OnPause, config: Config, source: Source, log: Lines) ->
 
 /// When the wait after a crash is over, the store notes the `settle_after` of this run in place of the one
 /// before.
-async fn end_hold(keeper: Arc<Keeper>, settle_after: SettleAfter) {
-    if keeper.hold_left().is_zero() {
+async fn end_crash_wait(keeper: Arc<Keeper>, settle_after: SettleAfter) {
+    if keeper.recovery_wait_left().is_zero() {
         return;
     }
-    while !keeper.hold_left().is_zero() {
+    while !keeper.recovery_wait_left().is_zero() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    let noted = tokio::task::spawn_blocking(move || keeper.note_settle_after(settle_after.get())).await;
-    match noted {
+    let recorded = tokio::task::spawn_blocking(move || keeper.record_settle_after(settle_after.get())).await;
+    match recorded {
         Ok(Ok(())) => tracing::info!("the wait after the crash is over: raises are possible again"),
         Ok(Err(error)) => {
             tracing::warn!(%error, "the end of the wait after the crash could not be stored: after another crash, the wait may be longer")

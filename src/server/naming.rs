@@ -6,32 +6,32 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use super::agreement::Occasion;
-use super::formats::OtherFormat;
-use super::names::{Entry, Names};
-use super::proof::Proof;
+use super::agreement::AgreementOccasion;
+use super::formats::FormatChangeError;
+use super::naming_entries::{NamingEntries, NamingEntry};
+use super::proof::ProofCoordinator;
 use super::reload::warn_of_old_names;
-use super::rollout::{Agreed, Rollout};
-use super::spellings::note_spellings;
+use super::rollout::{AgreedReload, DeclarationPublisher};
+use super::spellings::load_spellings;
 use super::succession::{inherit, renames_of};
-use crate::base::pause::Pause;
-use crate::gate::Config;
+use crate::base::backoff::Backoff;
+use crate::gate::GateConfig;
 use crate::marks::keeper::CurrentKeeper;
-use crate::marks::ledger::etcd::Agent;
-use crate::marks::ledger::{Ledger, Memo, MemoError};
-use crate::server::admin::{Effective, NotReloaded};
+use crate::marks::ledger::etcd::EtcdAgent;
+use crate::marks::ledger::{Ledger, MetadataError, MetadataList};
+use crate::server::admin::{EffectiveConfig, ReloadError};
 
 /// It is locked during a reload, and while a tenure begins. A tenure that began during a reload could serve under rules
 /// that were compared neither with the marks nor with the other gates.
-pub(super) struct Naming {
+pub(super) struct NamingSync {
     current_keeper: Arc<CurrentKeeper>,
-    proof: Arc<Proof>,
-    config: Arc<Config>,
-    effective: Arc<Effective>,
+    proof: Arc<ProofCoordinator>,
+    config: Arc<GateConfig>,
+    effective: Arc<EffectiveConfig>,
     /// With `store.active: all`.
-    rollout: Option<Rollout>,
+    rollout: Option<DeclarationPublisher>,
     /// What this gate has saved last.
-    saved: Vec<Entry>,
+    saved: Vec<NamingEntry>,
     /// If the last try to save has failed: whether it was to forget the old names.
     unsaved: Option<bool>,
     has_served: bool,
@@ -41,24 +41,25 @@ pub(super) struct Naming {
 
 /// Why a gate must not begin to serve.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum NotRecalled {
+pub(super) enum RecallError {
     #[error(transparent)]
-    Memo(#[from] MemoError),
+    Metadata(#[from] MetadataError),
     #[error(transparent)]
-    Format(#[from] OtherFormat),
+    Format(#[from] FormatChangeError),
 }
 
-impl Naming {
+impl NamingSync {
     /// Must come before the first connection is accepted. A gate with its own marks takes the stored names over now.
     pub(super) fn start(
-        (config, effective): (&Arc<Config>, Arc<Effective>),
+        (config, effective): (&Arc<GateConfig>, Arc<EffectiveConfig>),
         current_keeper: &Arc<CurrentKeeper>,
-        proof: &Arc<Proof>,
-        agent: Option<&Arc<Agent>>,
-    ) -> Result<Arc<Mutex<Naming>>, NotRecalled> {
+        proof: &Arc<ProofCoordinator>,
+        agent: Option<&Arc<EtcdAgent>>,
+    ) -> Result<Arc<Mutex<NamingSync>>, RecallError> {
         let of_several = agent.filter(|_| config.are_all_active());
-        let mut naming = Naming {
-            rollout: of_several.map(|agent| Rollout::new(Arc::clone(agent), config, &effective.json)),
+        let mut naming = NamingSync {
+            rollout: of_several
+                .map(|agent| DeclarationPublisher::new(Arc::clone(agent), config, &effective.json)),
             current_keeper: Arc::clone(current_keeper),
             proof: Arc::clone(proof),
             config: Arc::clone(config),
@@ -77,19 +78,19 @@ impl Naming {
     }
 
     /// Takes over the stored names, and saves the own ones. The gate must not serve before this has succeeded.
-    pub(super) fn recall(&mut self, ledger: &dyn Ledger) -> Result<(), NotRecalled> {
-        let stored = self.current_keeper.memos().read(Memo::Names)?;
+    pub(super) fn recall(&mut self, ledger: &dyn Ledger) -> Result<(), RecallError> {
+        let stored = self.current_keeper.metadata_lists().read(MetadataList::Names)?;
         match self.names().check_formats(&stored) {
             // An operator is changing the format at one gate after the other.
             Err(other) if self.has_served => tracing::warn!("{other}"),
             checked => checked?,
         }
         self.take_over(&stored)?;
-        let spellings = note_spellings(&self.config, ledger);
-        spellings.map_err(|error| MemoError::Unavailable(format!("{UNSEARCHED}: {error}")))?;
-        self.note_new_names(&self.config);
+        let spellings = load_spellings(&self.config, ledger);
+        spellings.map_err(|error| MetadataError::Unavailable(format!("{UNSEARCHED}: {error}")))?;
+        self.record_new_names(&self.config);
         self.has_served = true;
-        self.declare(Occasion::Resume);
+        self.declare(AgreementOccasion::Resume);
         if let Some(warning) = self.save(false) {
             tracing::warn!("{warning}");
         }
@@ -100,17 +101,17 @@ impl Naming {
         Ok(())
     }
 
-    /// Gives the rules of a reload the earlier names, and then does [`Rollout::propose`].
+    /// Gives the rules of a reload the earlier names, and then does [`DeclarationPublisher::propose`].
     pub(super) fn propose(
         &mut self,
-        after: &Config,
-        effective: &Effective,
+        after: &GateConfig,
+        effective: &EffectiveConfig,
         forget_old_names: bool,
-    ) -> Result<Option<Agreed>, NotReloaded> {
+    ) -> Result<Option<AgreedReload>, ReloadError> {
         if !forget_old_names {
             inherit(&after.listeners, &self.config.listeners);
         }
-        let names = Names::of(after, &effective.json);
+        let names = NamingEntries::of(after, &effective.json);
         let stored = match forget_old_names {
             true => Vec::new(),
             false => self.stored_for(&names)?,
@@ -119,8 +120,8 @@ impl Naming {
         let mut ask_other_gates = || {
             // A gate that stands by searches when its tenure begins.
             if keeper.is_owner() {
-                let spellings = note_spellings(after, keeper.ledger());
-                spellings.map_err(|error| NotReloaded(format!("{UNSEARCHED}: {error}")))?;
+                let spellings = load_spellings(after, keeper.ledger());
+                spellings.map_err(|error| ReloadError(format!("{UNSEARCHED}: {error}")))?;
             }
             let rollout = self.rollout.as_mut();
             rollout
@@ -133,29 +134,29 @@ impl Naming {
         if self.recalled.iter().any(|patterns| !patterns.is_empty()) {
             agreed = ask_other_gates()?;
         }
-        self.note_new_names(after);
+        self.record_new_names(after);
         Ok(agreed)
     }
 
-    /// The entries that a reload takes over. A gate that has not served yet gets them from [`Naming::recall`].
-    fn stored_for(&self, after: &Names<'_>) -> Result<Vec<Entry>, NotReloaded> {
+    /// The entries that a reload takes over. A gate that has not served yet gets them from [`NamingSync::recall`].
+    fn stored_for(&self, after: &NamingEntries<'_>) -> Result<Vec<NamingEntry>, ReloadError> {
         let running = self.names().entries();
         if !self.has_served || after.entries() == running {
             return Ok(Vec::new());
         }
         // Without etcd, the gate goes by what it has read last. Its next tenure reads the memo again.
-        let memos = self.current_keeper.memos();
-        let stored: Vec<Entry> = memos.read(Memo::Names).or_else(|error| {
-            memos
-                .latest(Memo::Names)
-                .ok_or_else(|| NotReloaded(format!("the earlier names can't be read: {error}")))
+        let metadata_lists = self.current_keeper.metadata_lists();
+        let stored: Vec<NamingEntry> = metadata_lists.read(MetadataList::Names).or_else(|error| {
+            metadata_lists
+                .latest(MetadataList::Names)
+                .ok_or_else(|| ReloadError(format!("the earlier names can't be read: {error}")))
         })?;
         let checked = after.check_formats(&[&stored[..], &running].concat());
-        checked.map_err(|other| NotReloaded(other.to_string()))?;
+        checked.map_err(|other| ReloadError(other.to_string()))?;
         Ok(stored)
     }
 
-    fn note_new_names(&self, config: &Config) {
+    fn record_new_names(&self, config: &GateConfig) {
         let names = renames_of(&config.listeners)
             .into_iter()
             .map(|rename| rename.to.pattern);
@@ -165,8 +166,8 @@ impl Naming {
     /// The last step of a reload. It gives warnings.
     pub(super) fn conclude(
         &mut self,
-        (config, effective): (&Arc<Config>, Arc<Effective>),
-        agreed: Option<Agreed>,
+        (config, effective): (&Arc<GateConfig>, Arc<EffectiveConfig>),
+        agreed: Option<AgreedReload>,
         forget_old_names: bool,
     ) -> Vec<String> {
         (self.config, self.effective) = (Arc::clone(config), effective);
@@ -188,28 +189,31 @@ impl Naming {
     }
 
     /// Lets this gate join the other active ones, and repeats a save that has failed, until the task is aborted.
-    pub(super) async fn maintain(naming: Arc<Mutex<Naming>>) {
+    pub(super) async fn maintain(naming: Arc<Mutex<NamingSync>>) {
         let mut retry = etcd_retry();
-        while !aside(Arc::clone(&naming).lock_owned().await, Naming::introduce)
+        while !run_blocking(Arc::clone(&naming).lock_owned().await, NamingSync::declare_first)
             .await
             .1
         {
             tokio::time::sleep(retry.next()).await;
         }
-        let mut pause = Pause::new(PERIOD, PAUSE_MAX);
+        let mut pause = Backoff::new(PERIOD, PAUSE_MAX);
         let mut wait = PERIOD;
         let mut next_search = Instant::now();
         loop {
             tokio::time::sleep(wait).await;
             let mut naming = Arc::clone(&naming).lock_owned().await;
-            naming.rollout.iter_mut().for_each(Rollout::warn_of_older_gates);
+            naming
+                .rollout
+                .iter_mut()
+                .for_each(DeclarationPublisher::warn_of_older_gates);
             if naming.rollout.is_some() && next_search <= Instant::now() {
-                (naming, next_search) = aside(naming, Naming::search_again).await;
+                (naming, next_search) = run_blocking(naming, NamingSync::search_again).await;
             }
             let Some(forget) = naming.unsaved.filter(|_| naming.current_keeper.get().is_owner()) else {
                 continue;
             };
-            let (_, failure) = aside(naming, move |naming| naming.save(forget)).await;
+            let (_, failure) = run_blocking(naming, move |naming| naming.save(forget)).await;
             if failure.is_some() {
                 wait = pause.next();
             } else {
@@ -226,7 +230,7 @@ impl Naming {
         let keeper = self.current_keeper.get();
         let start = Instant::now();
         if keeper.is_owner()
-            && let Err(error) = note_spellings(&self.config, keeper.ledger())
+            && let Err(error) = load_spellings(&self.config, keeper.ledger())
         {
             tracing::debug!(%error, "{UNSEARCHED}");
         }
@@ -235,38 +239,41 @@ impl Naming {
 
     /// Makes the first declaration. Rules that have served go on with their rename. Other rules may be a mistake, so they
     /// must agree with the running gates by themselves. False if etcd doesn't answer.
-    fn introduce(&mut self) -> bool {
+    fn declare_first(&mut self) -> bool {
         if self.rollout.is_none() {
             return true;
         }
-        let occasion = match self.current_keeper.memos().read(Memo::Names) {
-            Err(MemoError::Unavailable(_)) => return false,
+        let occasion = match self.current_keeper.metadata_lists().read(MetadataList::Names) {
+            Err(MetadataError::Unavailable(_)) => return false,
             Ok(stored) if self.names().have_served(&stored) && self.take_over(&stored).is_ok() => {
-                Occasion::Resume
+                AgreementOccasion::Resume
             }
             // An unreadable memo ends the process when its tenure begins.
-            Ok(_) | Err(MemoError::Unreadable { .. }) => Occasion::Start,
+            Ok(_) | Err(MetadataError::Unreadable { .. }) => AgreementOccasion::Start,
         };
         self.declare(occasion);
         true
     }
 
-    fn declare(&mut self, occasion: Occasion) {
+    fn declare(&mut self, occasion: AgreementOccasion) {
         if let Some(rollout) = &mut self.rollout {
             rollout.declare(&self.config, &self.effective.json, occasion);
         }
     }
 
-    fn take_over(&self, stored: &[Entry]) -> Result<(), MemoError> {
+    fn take_over(&self, stored: &[NamingEntry]) -> Result<(), MetadataError> {
         let described = self.proof.add_names(self.names().take_over(stored));
-        described
-            .map_err(|error| MemoError::Unavailable(format!("the earlier names can't be recorded: {error}")))
+        described.map_err(|error| {
+            MetadataError::Unavailable(format!("the earlier names can't be recorded: {error}"))
+        })
     }
 
     /// Gives a warning if it fails.
     fn save(&mut self, forget_old_names: bool) -> Option<String> {
-        let (names, memos) = (self.names(), self.current_keeper.memos());
-        let saved = memos.change(Memo::Names, |stored| names.record(stored, forget_old_names));
+        let (names, metadata_lists) = (self.names(), self.current_keeper.metadata_lists());
+        let saved = metadata_lists.change(MetadataList::Names, |stored| {
+            names.record(stored, forget_old_names)
+        });
         self.saved = saved.as_ref().map(|_| names.entries()).unwrap_or_default();
         self.unsaved = saved.is_err().then_some(forget_old_names);
         saved.err().map(|error| {
@@ -277,16 +284,16 @@ impl Naming {
         })
     }
 
-    fn names(&self) -> Names<'_> {
-        Names::of(&self.config, &self.effective.json)
+    fn names(&self) -> NamingEntries<'_> {
+        NamingEntries::of(&self.config, &self.effective.json)
     }
 }
 
 /// Does the work on another thread, because this one accepts the clients' connections.
-pub(super) async fn aside<T: Send + 'static>(
-    mut naming: OwnedMutexGuard<Naming>,
-    work: impl FnOnce(&mut Naming) -> T + Send + 'static,
-) -> (OwnedMutexGuard<Naming>, T) {
+pub(super) async fn run_blocking<T: Send + 'static>(
+    mut naming: OwnedMutexGuard<NamingSync>,
+    work: impl FnOnce(&mut NamingSync) -> T + Send + 'static,
+) -> (OwnedMutexGuard<NamingSync>, T) {
     let working = tokio::task::spawn_blocking(move || {
         let outcome = work(&mut naming);
         (naming, outcome)
@@ -297,8 +304,8 @@ pub(super) async fn aside<T: Send + 'static>(
 }
 
 /// The pauses between attempts to read the names from etcd. The gate doesn't serve meanwhile, so they stay short.
-pub(super) fn etcd_retry() -> Pause {
-    Pause::new(Duration::from_millis(100), Duration::from_secs(1))
+pub(super) fn etcd_retry() -> Backoff {
+    Backoff::new(Duration::from_millis(100), Duration::from_secs(1))
 }
 
 const UNSEARCHED: &str = "the marks can't be searched for other spellings of the ids that have a type now";

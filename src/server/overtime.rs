@@ -9,12 +9,12 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use crate::gate::{Config, Phase};
-use crate::marks::keeper::{Keeper, Work};
+use crate::gate::{GateConfig, ListenerPhase};
+use crate::marks::keeper::{Keeper, WorkKind};
 
 /// Decides when the listeners close.
 #[derive(Debug)]
-pub struct Overtime {
+pub struct StopOvertime {
     /// The end of `shutdown_timeout`.
     deadline: Instant,
     /// The latest end of the overtime. Sessions and the last writes need the time after it.
@@ -30,23 +30,28 @@ pub struct Overtime {
     long_rounds: u32,
 }
 
-impl Overtime {
+impl StopOvertime {
     /// Begins the first round. `is_shared` says whether other instances can own the marks. `left` is the rest of
     /// `shutdown_timeout`.
-    pub fn begin(keeper: &Keeper, config: &Config, is_shared: bool, left: Range<Instant>) -> Overtime {
+    pub fn begin(
+        keeper: &Keeper,
+        config: &GateConfig,
+        is_shared: bool,
+        left: Range<Instant>,
+    ) -> StopOvertime {
         let now = left.start;
         let timeout = left.end.saturating_duration_since(now);
-        let session_patience = match config.behaviour().stops_patiently {
+        let grace_period = match config.behaviour().stop_waits_for_sessions {
             // They have had their own wait.
             true => Duration::ZERO,
-            false => Phase::session_patience(config.shutdown_timeout, config.settle_after_max()),
+            false => ListenerPhase::session_grace_period(config.shutdown_timeout, config.settle_after_max()),
         };
         let until = now + (timeout - RESERVE.min(timeout / 2));
         keeper.work.next_round();
-        Overtime {
+        StopOvertime {
             deadline: now + timeout,
             until,
-            sessions_until: now + session_patience,
+            sessions_until: now + grace_period,
             waits_for_requests: !is_shared,
             round_began: now,
             round_until: until,
@@ -67,9 +72,12 @@ impl Overtime {
     }
 
     fn has_earlier_work(&self, keeper: &Keeper, now: Instant) -> bool {
-        keeper.work.has_earlier(&[Work::Write])
-            || now < self.sessions_until && keeper.work.has_earlier(&[Work::SessionWrite, Work::Transaction])
-            || self.waits_for_requests && keeper.work.has_earlier(&[Work::Request])
+        keeper.work.has_earlier(&[WorkKind::Write])
+            || now < self.sessions_until
+                && keeper
+                    .work
+                    .has_earlier(&[WorkKind::SessionWrite, WorkKind::Transaction])
+            || self.waits_for_requests && keeper.work.has_earlier(&[WorkKind::Request])
     }
 
     /// Begins the next round. True if it is worth waiting for.

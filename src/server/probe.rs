@@ -5,21 +5,21 @@ use std::sync::Arc;
 
 use tokio::task::JoinSet;
 
-use crate::config::Listener;
+use crate::config::ListenerConfig;
 use crate::gate::AnyGate;
 
 /// Checks the backends of all gates. Dropping the result ends the checks.
-pub fn probe(gates: impl Iterator<Item = (Arc<Listener>, Arc<dyn AnyGate>)>) -> JoinSet<()> {
+pub fn probe(gates: impl Iterator<Item = (Arc<ListenerConfig>, Arc<dyn AnyGate>)>) -> JoinSet<()> {
     gates.map(|(listener, gate)| probe_one(listener, gate)).collect()
 }
 
-async fn probe_one(listener: Arc<Listener>, gate: Arc<dyn AnyGate>) {
+async fn probe_one(listener: Arc<ListenerConfig>, gate: Arc<dyn AnyGate>) {
     let found = gate.probe().await;
     let (listener, backend) = (&*listener.name, &listener.upstream);
     match found {
         Ok(()) => tracing::debug!(listener, %backend, "the store is reachable"),
-        Err(amiss) => {
-            tracing::warn!(listener, %backend, problem = %amiss, "the store can't be used as it is configured");
+        Err(probe_error) => {
+            tracing::warn!(listener, %backend, problem = %probe_error, "the store can't be used as it is configured");
         }
     }
 }

@@ -9,15 +9,15 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::formats::check_formats;
-use super::succession::{One, replaced_by, with_successors};
+use super::succession::{ConfiguredListener, replaced_by, with_successors};
 use super::summary::summary;
-use crate::config::{Store, means_the_same};
-use crate::decide::rules::{FenceIndex, Fenced, Kinds, Misfits, Mode, Shape};
-use crate::gate::Config;
+use crate::config::{LedgerConfig, means_the_same};
+use crate::decide::rules::{FenceIndex, FenceSummary, IncomparableMarks, NameShape, RuleMode, TokenKinds};
+use crate::gate::GateConfig;
 use crate::marks::keeper::Keeper;
-use crate::marks::ledger::{SettleAfter, StoreError};
+use crate::marks::ledger::{LedgerError, SettleAfter};
 use crate::observe::record;
-use crate::server::admin::{NotReloaded, Reloaded};
+use crate::server::admin::{ReloadError, ReloadReport};
 
 /// Keys that can't change while the process runs.
 const FIXED: [&str; 4] = ["store.", "admin.", "log.format", "log.file"];
@@ -36,7 +36,7 @@ pub fn changed(before: &[(String, Value)], after: &[(String, Value)]) -> Vec<Str
 }
 
 /// Refuses changes of keys that can't change while the process runs.
-pub fn check_fixed(changed: &[String], store: &Store) -> Result<(), NotReloaded> {
+pub fn check_fixed(changed: &[String], store: &LedgerConfig) -> Result<(), ReloadError> {
     let fixed: Vec<&str> = changed
         .iter()
         .map(String::as_str)
@@ -44,7 +44,7 @@ pub fn check_fixed(changed: &[String], store: &Store) -> Result<(), NotReloaded>
         .collect();
     match fixed.is_empty() {
         true => Ok(()),
-        false => Err(NotReloaded(format!(
+        false => Err(ReloadError(format!(
             "{} can't change while fencegate runs; restart it, or undo the change",
             fixed.join(", ")
         ))),
@@ -52,7 +52,7 @@ pub fn check_fixed(changed: &[String], store: &Store) -> Result<(), NotReloaded>
 }
 
 /// The keys that only a restart can change. A running gate shows its settings as `running`.
-pub(crate) fn keys_for_restart(running: &Value, after: &Config) -> Vec<String> {
+pub(crate) fn keys_for_restart(running: &Value, after: &GateConfig) -> Vec<String> {
     let differs = |(key, value): &&(String, Value)| {
         let before = running.pointer(&format!("/{}", key.replace(['.', '['], "/").replace(']', "")));
         is_fixed(key, &after.store) && !means_the_same(key, before, Some(value))
@@ -65,14 +65,14 @@ pub(crate) fn keys_for_restart(running: &Value, after: &Config) -> Vec<String> {
         .collect()
 }
 
-fn is_fixed(key: &str, store: &Store) -> bool {
+fn is_fixed(key: &str, store: &LedgerConfig) -> bool {
     // The start decides whether a pause kills the process.
-    let decides_on_pause = key == "version" && matches!(store, Store::Etcd(_));
+    let decides_on_pause = key == "version" && matches!(store, LedgerConfig::Etcd(_));
     decides_on_pause || FIXED.iter().any(|fixed| key.starts_with(fixed))
 }
 
 /// Says in lines for people what a reload from `before` to `after` would do.
-pub fn compare(before: &Config, after: &Config) -> Vec<String> {
+pub fn compare(before: &GateConfig, after: &GateConfig) -> Vec<String> {
     let changed = changed(&before.shown, &after.shown);
     if changed.is_empty() {
         return vec!["nothing differs".to_owned()];
@@ -81,33 +81,40 @@ pub fn compare(before: &Config, after: &Config) -> Vec<String> {
     let refused = check_fixed(&changed, &after.store)
         .err()
         .into_iter()
-        .chain(check_kinds(before, &Kinds::of(after.fences())).err());
+        .chain(check_kinds(before, &TokenKinds::of(after.fences())).err());
     lines.extend(refused.map(|why| format!("a reload is refused: {why}")));
     let other_format = check_formats(before.fences(), after.fences()).err();
     lines.extend(other_format.map(|why| format!("a plain reload is refused, and so is a restart: {why}")));
     lines.extend(warnings(before, after));
-    for (one, successor) in with_successors(&after.listeners, &before.listeners) {
+    for (configured, successor) in with_successors(&after.listeners, &before.listeners) {
         let replaced = successor.replaced;
-        if replaced.is_some_and(|at| one.settings.is_stricter_than(&*before.listeners[at].settings)) {
+        if replaced.is_some_and(|at| {
+            configured
+                .settings
+                .is_stricter_than(&*before.listeners[at].settings)
+        }) {
             lines.push(format!(
                 "listener {}: the rules get stricter. A reload ends the open sessions that could write past them",
-                one.listener.name
+                configured.listener.name
             ));
         }
         let earlier = successor.predecessors.iter().map(|at| &before.listeners[*at]);
-        let typed = gets_a_type(one, earlier.clone());
+        let typed = gets_a_type(configured, earlier.clone());
         lines.extend(typed.map(|resource| {
             format!(
                 "listener {}: the id in {resource} gets a type, and the names of locks stay as they are. So the holder of a lock \
                  with another spelling, such as 007 for 7, gets wrong-lock; let all clients lock under the plain spelling first",
-                one.listener.name
+                configured.listener.name
             )
         }));
-        if earlier.clone().any(|old| one.settings.renames(&*old.settings)) {
+        if earlier
+            .clone()
+            .any(|old| configured.settings.renames(&*old.settings))
+        {
             lines.push(format!(
                 "listener {}: some resources get other names. After a reload or a restart, requests are fenced under the earlier names too, until \
                  `fencegate reload --forget-old-names`",
-                one.listener.name
+                configured.listener.name
             ));
         }
     }
@@ -115,21 +122,26 @@ pub fn compare(before: &Config, after: &Config) -> Vec<String> {
 }
 
 /// A resource whose id has a type now, and had none before.
-fn gets_a_type<'c>(one: &'c One, earlier: impl Iterator<Item = &'c One> + Clone) -> Option<&'c str> {
-    let shapes = |one: &'c One| one.fences.iter().map(|(_, fence)| &fence.shape);
-    let is_renamed = earlier.clone().any(|old| one.settings.renames(&*old.settings));
-    let had_type = |new: &Shape| {
+fn gets_a_type<'c>(
+    configured: &'c ConfiguredListener,
+    earlier: impl Iterator<Item = &'c ConfiguredListener> + Clone,
+) -> Option<&'c str> {
+    let shapes = |configured: &'c ConfiguredListener| configured.fences.iter().map(|(_, fence)| &fence.shape);
+    let is_renamed = earlier
+        .clone()
+        .any(|old| configured.settings.renames(&*old.settings));
+    let had_type = |new: &NameShape| {
         earlier
             .clone()
             .flat_map(shapes)
             .all(|old| !old.types.is_empty() || !old.overlaps(new, false))
     };
-    let typed = shapes(one).find(|new| is_renamed && !new.types.is_empty() && !had_type(new));
-    typed.map(Shape::as_str)
+    let typed = shapes(configured).find(|new| is_renamed && !new.types.is_empty() && !had_type(new));
+    typed.map(NameShape::as_str)
 }
 
 /// The changes after which an old holder could still write.
-pub fn warnings(before: &Config, after: &Config) -> Vec<String> {
+pub fn warnings(before: &GateConfig, after: &GateConfig) -> Vec<String> {
     let left_behind = before.listeners.iter().map(|old| &*old.listener).filter(|old| {
         !after.listeners.iter().any(|new| {
             new.listener.upstream.takes_sessions_of(&old.upstream)
@@ -147,11 +159,12 @@ pub fn warnings(before: &Config, after: &Config) -> Vec<String> {
 }
 
 /// A warning for each rule that only observes a resource which was protected before.
-fn weakened_rules(before: &Config, after: &Config) -> BTreeSet<String> {
-    let enforced = LazyCell::new(|| FenceIndex::of(before.fences().filter(|old| old.mode == Mode::Enforce)));
+fn weakened_rules(before: &GateConfig, after: &GateConfig) -> BTreeSet<String> {
+    let enforced =
+        LazyCell::new(|| FenceIndex::of(before.fences().filter(|old| old.mode == RuleMode::Enforce)));
     let weakened = after
         .fences()
-        .filter(|new| new.mode == Mode::Observe && enforced.first_like(new).is_some());
+        .filter(|new| new.mode == RuleMode::Observe && enforced.first_overlapping(new).is_some());
     weakened
         .map(|new| {
             format!(
@@ -164,10 +177,10 @@ fn weakened_rules(before: &Config, after: &Config) -> BTreeSet<String> {
 }
 
 /// Refuses a new kind of token for a resource, because lock holders with the old kind may still be under way.
-pub fn check_kinds(before: &Config, after: &Kinds) -> Result<(), NotReloaded> {
-    for old in before.fences().filter(|fence| fence.mode == Mode::Enforce) {
-        if let Some(new) = after.rival(&old) {
-            return Err(NotReloaded(format!(
+pub fn check_kinds(before: &GateConfig, after: &TokenKinds) -> Result<(), ReloadError> {
+    for old in before.fences().filter(|fence| fence.mode == RuleMode::Enforce) {
+        if let Some(new) = after.conflicting_fence(&old) {
+            return Err(ReloadError(format!(
                 "the resource {:?} of rule {:?} had {} tokens, and now would have {} ones, which can't be compared with them; give it another name",
                 new.shape.as_str(),
                 new.rule,
@@ -180,10 +193,10 @@ pub fn check_kinds(before: &Config, after: &Kinds) -> Result<(), NotReloaded> {
 }
 
 /// Whether `after` enforces a fence that `before` didn't. Only then can a stored mark have become a misfit.
-pub fn has_new_fences(before: &Config, after: &Config) -> bool {
-    let fences = |config: &Config| -> HashSet<_> {
-        let enforced = config.fences().filter(|fence| fence.mode == Mode::Enforce);
-        let naming_keys = |fence: Fenced| {
+pub fn has_new_fences(before: &GateConfig, after: &GateConfig) -> bool {
+    let fences = |config: &GateConfig| -> HashSet<_> {
+        let enforced = config.fences().filter(|fence| fence.mode == RuleMode::Enforce);
+        let naming_keys = |fence: FenceSummary| {
             let names: Vec<_> = fence.shape.parts(fence.fold_case).collect();
             (names, fence.format.as_str())
         };
@@ -193,22 +206,22 @@ pub fn has_new_fences(before: &Config, after: &Config) -> bool {
 }
 
 /// Refuses rules whose tokens can't be compared with the stored marks. It waits for the store.
-pub fn check_marks(keeper: &Keeper, kinds: &Kinds) -> Result<(), NotReloaded> {
+pub fn check_marks(keeper: &Keeper, kinds: &TokenKinds) -> Result<(), ReloadError> {
     const PAGE: usize = 1000;
-    let (mut misfits, mut after) = (Misfits::default(), None);
+    let (mut misfits, mut after) = (IncomparableMarks::default(), None);
     loop {
         let page = match keeper.list("", after.as_deref(), PAGE) {
             Ok(page) => page,
             // A gate that stands by checks each mark when it reads it.
-            Err(StoreError::NotOwner) => return Ok(()),
-            Err(error) => return Err(NotReloaded(format!("the stored marks can't be read: {error}"))),
+            Err(LedgerError::NotOwner) => return Ok(()),
+            Err(error) => return Err(ReloadError(format!("the stored marks can't be read: {error}"))),
         };
         for fence in &page.fences {
-            misfits.look(kinds, &fence.resource, fence.format);
+            misfits.check_mark(kinds, &fence.resource, fence.format);
         }
         after = page.next;
         if after.is_none() {
-            return misfits.complaint().map(NotReloaded).map_or(Ok(()), Err);
+            return misfits.complaint().map(ReloadError).map_or(Ok(()), Err);
         }
     }
 }
@@ -218,24 +231,24 @@ pub fn grow_settle_after(
     keeper: &Keeper,
     largest: &SettleAfter,
     settle_after: Duration,
-) -> Result<(), NotReloaded> {
+) -> Result<(), ReloadError> {
     if settle_after <= largest.get() {
         return Ok(());
     }
-    let left = keeper.hold_left();
+    let left = keeper.recovery_wait_left();
     if !left.is_zero() {
-        return Err(NotReloaded(format!(
+        return Err(ReloadError(format!(
             "settle_after can't be raised before the wait after a crash is over: reload again in {} s",
             left.as_secs() + 1
         )));
     }
-    match keeper.note_settle_after(settle_after) {
+    match keeper.record_settle_after(settle_after) {
         // A gate that stands by stores it with its next tenure. A tenure that has only lapsed may go on without that.
-        Ok(()) | Err(StoreError::NotOwner) => {
+        Ok(()) | Err(LedgerError::NotOwner) => {
             largest.grow(settle_after);
             Ok(())
         }
-        Err(error) => Err(NotReloaded(format!(
+        Err(error) => Err(ReloadError(format!(
             "the larger settle_after can't be stored: {error}"
         ))),
     }
@@ -245,7 +258,7 @@ pub const WRITES_OF_A_CRASH: &str = "a gate has not stopped cleanly, and its wri
     still take effect. If this reload merges resources, let their holders wait for settle_after";
 
 /// Logs what a new configuration has changed.
-pub fn log(reloaded: &Reloaded) {
+pub fn log(reloaded: &ReloadReport) {
     const SHOWN_MAX: usize = 20;
     let changed = &reloaded.changed[..reloaded.changed.len().min(SHOWN_MAX)];
     tracing::info!(
@@ -272,7 +285,7 @@ pub fn warn_of_old_names(listeners: &[String]) {
 }
 
 /// Notices a change of the file, even if the whole folder is replaced, as Kubernetes does it.
-pub struct Watch {
+pub struct ConfigFileWatcher {
     path: PathBuf,
     seen: Option<Vec<u8>>,
 }
@@ -280,9 +293,9 @@ pub struct Watch {
 /// The file is read again each time. This works on every file system, and the file is small.
 const PERIOD: Duration = Duration::from_secs(1);
 
-impl Watch {
-    pub fn new(path: &Path) -> Watch {
-        Watch {
+impl ConfigFileWatcher {
+    pub fn new(path: &Path) -> ConfigFileWatcher {
+        ConfigFileWatcher {
             path: path.to_owned(),
             seen: std::fs::read(path).ok(),
         }
@@ -325,7 +338,7 @@ mod tests {
 
     #[test]
     fn the_store_and_the_admin_address_are_for_a_restart() {
-        let check = |key: &str| check_fixed(&[key.to_owned()], &super::Store::Memory);
+        let check = |key: &str| check_fixed(&[key.to_owned()], &super::LedgerConfig::Memory);
         assert!(check("listeners[0].bind").is_ok() && check("log.level").is_ok());
         for key in ["store.path", "admin.bind", "log.file"] {
             assert!(check(key).unwrap_err().0.starts_with(key), "{key}");

@@ -10,31 +10,31 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use crate::clients::aws::Role;
-use crate::gate::Config;
+use crate::clients::aws::AwsRole;
+use crate::gate::GateConfig;
 use crate::observe::Metrics;
-use crate::server::admin::NotReloaded;
+use crate::server::admin::ReloadError;
 
 /// The tasks end when this is dropped, and a command that runs is killed.
 #[derive(Default)]
-pub(super) struct Roles(Vec<Renewal>);
+pub(super) struct RoleRenewals(Vec<RoleRenewal>);
 
-struct Renewal {
+struct RoleRenewal {
     listener: Arc<str>,
-    role: Arc<Role>,
-    hurry: Arc<Notify>,
+    role: Arc<AwsRole>,
+    wake: Arc<Notify>,
     task: JoinHandle<()>,
 }
 
 /// How long the start waits for the first keys. After that, the other listeners serve, and the gate is not ready.
 const START_MAX: Duration = Duration::from_secs(5);
 
-impl Roles {
+impl RoleRenewals {
     /// Returns when each source has answered or failed.
-    pub(super) async fn start(config: &Config, metrics: &Metrics) -> Roles {
-        let mut roles = Roles::default();
+    pub(super) async fn start(config: &GateConfig, metrics: &Metrics) -> RoleRenewals {
+        let mut roles = RoleRenewals::default();
         roles.replace(config, metrics);
-        let is_awaited = |one: &Renewal| !one.role.has_had_keys() && !one.role.has_failed();
+        let is_awaited = |one: &RoleRenewal| !one.role.has_had_keys() && !one.role.has_failed();
         let _late = timeout(START_MAX, async {
             while roles.0.iter().any(is_awaited) {
                 sleep(Duration::from_millis(10)).await;
@@ -45,70 +45,70 @@ impl Roles {
     }
 
     /// Gives the roles of a new configuration their keys, before any request uses them. The running roles don't change.
-    pub(super) async fn prepare(&self, config: &Config) -> Result<(), NotReloaded> {
-        let prepare = async |(listener, role): (&Arc<str>, &Arc<Role>)| {
+    pub(super) async fn prepare(&self, config: &GateConfig) -> Result<(), ReloadError> {
+        let prepare = async |(listener, role): (&Arc<str>, &Arc<AwsRole>)| {
             if let Some(running) = self.0.iter().find(|running| running.is_for(listener, role)) {
                 role.continue_from(&running.role);
                 return Ok(());
             }
             let renewed = role.renew().await;
-            renewed.map_err(|error| NotReloaded(format!("listener {listener}: {error}")))
+            renewed.map_err(|error| ReloadError(format!("listener {listener}: {error}")))
         };
         try_join_all(roles_of(config).map(prepare)).await.map(drop)
     }
 
     /// A source that stays is asked at once, so that an operator can replace keys that the store has revoked.
-    pub(super) fn replace(&mut self, config: &Config, metrics: &Metrics) {
+    pub(super) fn replace(&mut self, config: &GateConfig, metrics: &Metrics) {
         self.0
             .retain(|running| roles_of(config).any(|(listener, role)| running.is_for(listener, role)));
         for (listener, role) in roles_of(config) {
             match self.0.iter().find(|running| running.is_for(listener, role)) {
-                Some(running) => running.hurry.notify_one(),
-                None => self.0.push(Renewal::start(listener, role, metrics)),
+                Some(running) => running.wake.notify_one(),
+                None => self.0.push(RoleRenewal::start(listener, role, metrics)),
             }
         }
     }
 }
 
-impl Renewal {
-    fn start(listener: &Arc<str>, role: &Arc<Role>, metrics: &Metrics) -> Renewal {
-        let (listener, role, hurry) = (Arc::clone(listener), Arc::clone(role), Arc::default());
+impl RoleRenewal {
+    fn start(listener: &Arc<str>, role: &Arc<AwsRole>, metrics: &Metrics) -> RoleRenewal {
+        let (listener, role, wake) = (Arc::clone(listener), Arc::clone(role), Arc::default());
         let successful = metrics.tls.credentials_in_use(&listener);
         successful.set(role.has_had_keys().into());
         let renewing = keep_renewing(
             Arc::clone(&listener),
             Arc::clone(&role),
-            Arc::clone(&hurry),
+            Arc::clone(&wake),
             successful,
         );
-        Renewal {
+        RoleRenewal {
             task: tokio::spawn(renewing),
             listener,
             role,
-            hurry,
+            wake,
         }
     }
 
-    fn is_for(&self, listener: &str, role: &Role) -> bool {
+    fn is_for(&self, listener: &str, role: &AwsRole) -> bool {
         *self.listener == *listener && self.role.source == role.source
     }
 }
 
-impl Drop for Renewal {
+impl Drop for RoleRenewal {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-async fn keep_renewing(listener: Arc<str>, role: Arc<Role>, hurry: Arc<Notify>, successful: Gauge) {
-    let (listener, mut retry, mut has_failed) = (&*listener, Role::retry(), false);
+async fn keep_renewing(listener: Arc<str>, role: Arc<AwsRole>, wake: Arc<Notify>, successful: Gauge) {
+    let (listener, mut retry, mut has_failed) = (&*listener, AwsRole::retry(), false);
     loop {
         if role.has_had_keys() || has_failed {
             let due = role.due(has_failed.then(|| retry.next()));
             // Neither branch loses anything: both only end the pause.
             tokio::select! {
                 () = due.reached() => {}
-                () = hurry.notified() => {}
+                () = wake.notified() => {}
             }
         }
         let renewed = role.renew().await;
@@ -117,7 +117,7 @@ async fn keep_renewing(listener: Arc<str>, role: Arc<Role>, hurry: Arc<Notify>, 
         if !has_failed {
             retry.reset();
         }
-        let seconds_left = role.left().map(|left| left.as_secs());
+        let seconds_left = role.remaining_lifetime().map(|left| left.as_secs());
         match renewed {
             Ok(()) => tracing::info!(
                 listener,
@@ -134,7 +134,7 @@ async fn keep_renewing(listener: Arc<str>, role: Arc<Role>, hurry: Arc<Notify>, 
     }
 }
 
-fn roles_of(config: &Config) -> impl Iterator<Item = (&Arc<str>, &Arc<Role>)> {
+fn roles_of(config: &GateConfig) -> impl Iterator<Item = (&Arc<str>, &Arc<AwsRole>)> {
     let listeners = config.listeners.iter().map(|one| &one.listener);
     listeners.filter_map(|listener| Some((&listener.name, listener.role.as_ref()?)))
 }

@@ -10,16 +10,16 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use super::agreement::{Occasion, Proposal, UNKNOWN};
-use super::declaration::{Declaration, digest_of};
-use crate::gate::Config;
-use crate::marks::ledger::etcd::{Agent, MemberState, Objection};
-use crate::server::admin::NotReloaded;
+use super::agreement::{AgreementOccasion, RulesProposal, UNKNOWN};
+use super::declaration::{GateDeclaration, digest_of};
+use crate::gate::GateConfig;
+use crate::marks::ledger::etcd::{EtcdAgent, GateStatusKind, RulesCheck};
+use crate::server::admin::ReloadError;
 
 /// What this gate has declared.
-pub(super) struct Rollout {
-    agent: Arc<Agent>,
-    running: Declaration,
+pub(super) struct DeclarationPublisher {
+    agent: Arc<EtcdAgent>,
+    running: GateDeclaration,
     /// False if etcd may have more than `running`.
     is_declared: bool,
     /// The active gates that publish only their rules.
@@ -27,39 +27,44 @@ pub(super) struct Rollout {
 }
 
 /// A reload that the other gates agree with.
-pub(super) struct Agreed {
-    next: Declaration,
+pub(super) struct AgreedReload {
+    next: GateDeclaration,
     /// `None` if there is nothing new to declare.
-    objection: Option<Objection>,
+    objection: Option<RulesCheck>,
     warnings: BTreeSet<String>,
 }
 
 /// Collects the warnings of comparisons for the answer to a reload. With `None`, they go to the log.
-type Warnings = Arc<Mutex<Option<BTreeSet<String>>>>;
+type WarningCollector = Arc<Mutex<Option<BTreeSet<String>>>>;
 
-impl Rollout {
+impl DeclarationPublisher {
     /// The gate stands by until the first declaration. `shown` is the configuration as JSON.
-    pub(super) fn new(agent: Arc<Agent>, config: &Config, shown: &Value) -> Rollout {
-        Rollout {
+    pub(super) fn new(agent: Arc<EtcdAgent>, config: &GateConfig, shown: &Value) -> DeclarationPublisher {
+        DeclarationPublisher {
             agent,
-            running: Declaration::of(config, shown),
+            running: GateDeclaration::of(config, shown),
             is_declared: false,
             older: BTreeSet::new(),
         }
     }
 
     /// Declares the rules that the gate has. It can't enter while another gate doesn't agree with them.
-    pub(super) fn declare(&mut self, config: &Config, shown: &Value, occasion: Occasion) {
-        self.running = Declaration::of(config, shown);
-        let objection = objection(self.running.clone(), config, occasion, Warnings::default());
+    pub(super) fn declare(&mut self, config: &GateConfig, shown: &Value, occasion: AgreementOccasion) {
+        self.running = GateDeclaration::of(config, shown);
+        let objection = objection(
+            self.running.clone(),
+            config,
+            occasion,
+            WarningCollector::default(),
+        );
         self.is_declared = self.agent.declare(self.running.text(), objection).is_ok();
     }
 
     /// Names each such gate once. One that starts after this gate is seen by no comparison here.
     pub(super) fn warn_of_older_gates(&mut self) {
-        let members = self.agent.members().into_iter().flatten();
+        let members = self.agent.gates().into_iter().flatten();
         let older = members.filter(|gate| {
-            gate.state == MemberState::Active
+            gate.state == GateStatusKind::Active
                 && ["0.5.", "0.6."].iter().any(|old| gate.version.starts_with(old))
         });
         let older: BTreeSet<_> = older.map(|gate| gate.who).collect();
@@ -72,17 +77,17 @@ impl Rollout {
     /// The first step of a reload. It waits for etcd, unless the names and the kinds of tokens stay as they are.
     pub(super) fn propose(
         &mut self,
-        after: &Config,
+        after: &GateConfig,
         shown: &Value,
         forget_old_names: bool,
-    ) -> Result<Agreed, NotReloaded> {
+    ) -> Result<AgreedReload, ReloadError> {
         let occasion = match forget_old_names {
-            true => Occasion::ForgetOldNames,
-            false => Occasion::Reload,
+            true => AgreementOccasion::ForgetOldNames,
+            false => AgreementOccasion::Reload,
         };
-        let next = Declaration::of(after, shown);
+        let next = GateDeclaration::of(after, shown);
         if self.is_declared && next.states == self.running.states {
-            return Ok(Agreed {
+            return Ok(AgreedReload {
                 next,
                 objection: None,
                 warnings: BTreeSet::new(),
@@ -94,9 +99,9 @@ impl Rollout {
         let objection = objection(both, after, occasion, Arc::clone(&warnings));
         self.is_declared = false;
         let declared = self.agent.declare(text, Arc::clone(&objection));
-        declared.map_err(NotReloaded)?;
+        declared.map_err(ReloadError)?;
         let warnings = warnings.lock().take().unwrap_or_default();
-        Ok(Agreed {
+        Ok(AgreedReload {
             next,
             objection: Some(objection),
             warnings,
@@ -104,7 +109,7 @@ impl Rollout {
     }
 
     /// The last step, when no new request falls under the old rules any more. It gives warnings.
-    pub(super) fn conclude(&mut self, agreed: Agreed) -> Vec<String> {
+    pub(super) fn conclude(&mut self, agreed: AgreedReload) -> Vec<String> {
         self.running = agreed.next;
         let Some(objection) = agreed.objection else {
             return Vec::new();
@@ -119,16 +124,21 @@ impl Rollout {
 }
 
 /// Most gates have the same text, and a comparison of many rules takes long. So the answers are kept.
-fn objection(own: Declaration, config: &Config, occasion: Occasion, warnings: Warnings) -> Objection {
-    const ANSWERS_MAX: usize = 64;
-    let proposal = Proposal::new(own, config, occasion);
-    let answers = Mutex::new(HashMap::<String, Option<String>>::new());
+fn objection(
+    own: GateDeclaration,
+    config: &GateConfig,
+    occasion: AgreementOccasion,
+    warnings: WarningCollector,
+) -> RulesCheck {
+    const CACHED_MAX: usize = 64;
+    let proposal = RulesProposal::new(own, config, occasion);
+    let cache = Mutex::new(HashMap::<String, Option<String>>::new());
     Arc::new(move |text| {
-        let mut answers = answers.lock();
-        if answers.len() >= ANSWERS_MAX {
-            answers.clear();
+        let mut cache = cache.lock();
+        if cache.len() >= CACHED_MAX {
+            cache.clear();
         }
-        let answer = answers.entry(digest_of(text)).or_insert_with(|| {
+        let cached = cache.entry(digest_of(text)).or_insert_with(|| {
             if let Some(objection) = proposal.objection(text) {
                 return Some(objection);
             }
@@ -140,6 +150,6 @@ fn objection(own: Declaration, config: &Config, occasion: Occasion, warnings: Wa
             }
             None
         });
-        answer.clone()
+        cached.clone()
     })
 }

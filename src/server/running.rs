@@ -10,77 +10,79 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
 
-use super::certificates::Certificates;
-use super::core::{Cores, Message};
-use super::files::{self, Shares};
-use super::listeners::Listeners;
-use super::naming::Naming;
-use super::note::Note;
-use super::proof::{OwnLogins, Proof};
-use super::reload::{self, Watch};
-use super::roles::Roles;
-use super::signals::{Intent, Signals};
-use super::stop::Stop;
-use super::store::{Closer, Opened, without_memos};
+use super::certificates::SecretFileWatcher;
+use super::core::{CoreMessage, WorkerCores};
+use super::discovery::DiscoveryRecord;
+use super::files::{self, FileBudget};
+use super::ledger::{LedgerCloser, OpenedLedger, metadata_error};
+use super::listeners::ListenerSet;
+use super::naming::NamingSync;
+use super::ownership::OwnershipFollower;
+use super::proof::{OwnLoginChecks, ProofCoordinator};
+use super::reload::{self, ConfigFileWatcher};
+use super::roles::RoleRenewals;
+use super::signals::{ProcessSignals, SignalAction};
+use super::stop::GracefulStop;
 use super::succession::new_renames;
-use super::systemd::Systemd;
-use super::tenure::Tenures;
-use super::{Failure, OnPause, Source, end_hold, heap, probe};
-use crate::decide::rules::Forgetting;
-use crate::gate::Config;
+use super::systemd::SystemdNotifier;
+use super::{OnPause, ServerError, Source, end_crash_wait, heap, probe};
+use crate::decide::rules::ForgetPolicy;
+use crate::gate::GateConfig;
 use crate::gate::upstream::limit_connections;
-use crate::marks::keeper::{CurrentKeeper, Linking};
+use crate::marks::keeper::{CurrentKeeper, RenameTracker};
 use crate::marks::ledger::SettleAfter;
-use crate::marks::watcher::Watcher;
+use crate::marks::watcher::LockWatcher;
 use crate::net::limit_splice_pipes;
-use crate::observe::log::Lines;
+use crate::observe::log::LogHandle;
 use crate::observe::{Metrics, record};
-use crate::server::admin::{self, Admin, Effective, Gates, NotReloaded, Reload, Reloaded};
+use crate::server::admin::{
+    self, AdminState, EffectiveConfig, ListenerGates, ReloadError, ReloadReport, ReloadRequest,
+};
 
 /// How many files may be open, if the system doesn't tell its limit.
 const FILES_MIN: u64 = 1024;
 
 /// The parts of the running process.
-pub struct Running {
+pub struct RunningServer {
     current_keeper: Arc<CurrentKeeper>,
     metrics: Arc<Metrics>,
-    log: Lines,
-    systemd: Systemd,
-    cores: Cores,
-    listeners: Listeners,
-    proof: Arc<Proof>,
-    watcher: Watcher,
-    config: Arc<Config>,
+    log: LogHandle,
+    systemd: SystemdNotifier,
+    cores: WorkerCores,
+    listeners: ListenerSet,
+    proof: Arc<ProofCoordinator>,
+    watcher: LockWatcher,
+    config: Arc<GateConfig>,
     source: Source,
     settle_after: SettleAfter,
     on_pause: OnPause,
-    effective: Arc<ArcSwap<Effective>>,
-    gates: Arc<ArcSwap<Gates>>,
-    reloads: mpsc::Receiver<Reload>,
-    naming: Arc<Mutex<Naming>>,
+    effective: Arc<ArcSwap<EffectiveConfig>>,
+    gates: Arc<ArcSwap<ListenerGates>>,
+    reloads: mpsc::Receiver<ReloadRequest>,
+    naming: Arc<Mutex<NamingSync>>,
     ready: Arc<AtomicBool>,
     /// Ends with the process.
-    tenures: Option<JoinHandle<Failure>>,
+    ownership_follower: Option<JoinHandle<ServerError>>,
     /// Ended at the stop.
     tasks: JoinSet<()>,
     certificates: JoinHandle<()>,
-    roles: Roles,
+    roles: RoleRenewals,
     probes: JoinSet<()>,
-    own_logins: OwnLogins,
+    own_logins: OwnLoginChecks,
     admin: (oneshot::Sender<()>, JoinHandle<()>),
 }
 
-impl Running {
+impl RunningServer {
     /// Starts everything between the open store and the first request.
     pub async fn start(
-        config: Config,
+        config: GateConfig,
         source: Source,
-        opened: Opened,
+        opened: OpenedLedger,
         on_pause: OnPause,
         metrics: Arc<Metrics>,
-        log: Lines,
-        systemd: Systemd,
-    ) -> Result<Running, Failure> {
+        log: LogHandle,
+        systemd: SystemdNotifier,
+    ) -> Result<RunningServer, ServerError> {
         let files_max = files::raise_limit().unwrap_or_else(|error| {
             tracing::warn!(%error, "the limit on open files can't be raised");
             FILES_MIN
@@ -88,8 +90,8 @@ impl Running {
         let agent = opened.agent();
         let current_keeper = opened.current_keeper;
         let settle_after = opened.settle_after;
-        let cores = Cores::start()?;
-        let shares = Shares::of(files_max, files::open_now());
+        let cores = WorkerCores::start()?;
+        let shares = FileBudget::of(files_max, files::open_now());
         tracing::debug!(
             files_max,
             ?shares,
@@ -100,42 +102,42 @@ impl Running {
         let bind = config.admin.bind;
         let admin_socket = tokio::net::TcpListener::bind(bind)
             .await
-            .map_err(|source| Failure::Bind {
+            .map_err(|source| ServerError::Bind {
                 what: "the admin address".into(),
                 address: bind,
                 source,
             })?;
-        let note = Note::leave(&source.path, &config.admin).inspect_err(|error| {
+        let discovery_record = DiscoveryRecord::publish(&source.path, &config.admin).inspect_err(|error| {
             tracing::warn!(%error, "commands with -c FILE will find this gate only while the file is valid");
         });
         // Before the listeners open, so that no request raises a mark unconfirmed.
-        let watcher = Watcher::new(&config.locks, &current_keeper, &metrics)?;
+        let watcher = LockWatcher::new(&config.locks, &current_keeper, &metrics)?;
         watcher.start();
-        let roles = Roles::start(&config, &metrics).await;
-        let mut listeners = Listeners::new(
+        let roles = RoleRenewals::start(&config, &metrics).await;
+        let mut listeners = ListenerSet::new(
             Arc::clone(&current_keeper),
             Arc::clone(&metrics),
             cores.clone(),
             shares.clients,
         );
-        let proof = Proof::start(&current_keeper, &config.listeners)?;
-        let fresh = listeners.listen_anew(&config.listeners)?;
-        listeners.replace(&config.listeners, fresh, config.shutdown_timeout, false);
+        let proof = ProofCoordinator::start(&current_keeper, &config.listeners)?;
+        let new_sockets = listeners.bind_new_addresses(&config.listeners)?;
+        listeners.replace(&config.listeners, new_sockets, config.shutdown_timeout, false);
         proof.serve(&config.listeners, listeners.gates(), false);
-        current_keeper.forget_by(Forgetting::of(config.fences()));
+        current_keeper.forget_by(ForgetPolicy::of(config.fences()));
         metrics.limit_raises(config.log.max_raises_per_second);
-        let effective = Arc::new(ArcSwap::from_pointee(Effective::of(&config)));
-        config.set_session_keys(&effective.load().json);
+        let effective = Arc::new(ArcSwap::from_pointee(EffectiveConfig::of(&config)));
+        config.set_reload_keys(&effective.load().json);
         let config = Arc::new(config);
-        let naming = Naming::start(
+        let naming = NamingSync::start(
             (&config, effective.load_full()),
             &current_keeper,
             &proof,
             agent.as_ref(),
         );
-        let naming = naming.map_err(|error| without_memos(&error))?;
-        let tenures = opened.shared.map(|(_, events)| {
-            let tenures = Tenures {
+        let naming = naming.map_err(|error| metadata_error(&error))?;
+        let ownership_follower = opened.shared.map(|(_, events)| {
+            let ownership_follower = OwnershipFollower {
                 current_keeper: Arc::clone(&current_keeper),
                 proof: Arc::clone(&proof),
                 cores: cores.clone(),
@@ -145,14 +147,16 @@ impl Running {
                 on_pause,
                 unexamined: Some(config.store.clone()),
                 naming: Arc::clone(&naming),
-                hold: JoinSet::new(),
+                crash_wait: JoinSet::new(),
             };
-            tokio::spawn(tenures.follow(events))
+            tokio::spawn(ownership_follower.follow(events))
         });
         let ready = Arc::new(AtomicBool::new(false));
-        let (order, reloads) = mpsc::channel(1);
-        let gates = Arc::new(ArcSwap::from_pointee(listeners.gates().collect::<Gates>()));
-        let admin = Admin {
+        let (reload_request, reloads) = mpsc::channel(1);
+        let gates = Arc::new(ArcSwap::from_pointee(
+            listeners.gates().collect::<ListenerGates>(),
+        ));
+        let admin = AdminState {
             current_keeper: Arc::clone(&current_keeper),
             agent,
             metrics: Arc::clone(&metrics),
@@ -163,26 +167,26 @@ impl Running {
             token: config.admin.token.clone(),
             effective: Arc::clone(&effective),
             gates: Arc::clone(&gates),
-            reloads: order,
+            reloads: reload_request,
         };
         let (admin_stop, admin_stopped) = oneshot::channel::<()>();
         let admin = tokio::spawn(admin::serve(admin_socket, admin, async {
             drop(admin_stopped.await);
-            drop(note);
+            drop(discovery_record);
         }));
         let mut tasks = JoinSet::new();
-        tasks.spawn(end_hold(current_keeper.get(), settle_after.clone()));
+        tasks.spawn(end_crash_wait(current_keeper.get(), settle_after.clone()));
         tasks.spawn(Arc::clone(&proof).poll_upstreams());
-        tasks.spawn(Naming::maintain(Arc::clone(&naming)));
+        tasks.spawn(NamingSync::maintain(Arc::clone(&naming)));
         tasks.spawn(sum_up_refusals(Arc::clone(&metrics)));
         ready.store(true, Ordering::SeqCst);
         let keeper = current_keeper.get();
         let role = if keeper.is_owner() { "active" } else { "standby" };
         tracing::info!(role, fences = keeper.fences(), admin = %bind, "{}", record::READY);
-        Ok(Running {
-            certificates: tokio::spawn(Certificates::of(&config, &metrics).watch()),
+        Ok(RunningServer {
+            certificates: tokio::spawn(SecretFileWatcher::of(&config, &metrics).watch()),
             probes: probe::probe(listeners.gates()),
-            own_logins: OwnLogins::start(listeners.gates()),
+            own_logins: OwnLoginChecks::start(listeners.gates()),
             admin: (admin_stop, admin),
             roles,
             current_keeper,
@@ -202,14 +206,18 @@ impl Running {
             reloads,
             naming,
             ready,
-            tenures,
+            ownership_follower,
             tasks,
         })
     }
 
     /// Serves until it is told to stop, or can't go on.
-    pub async fn operate(mut self, mut signals: Signals, closer: &mut Closer) -> Result<(), Failure> {
-        let mut watch = Watch::new(&self.source.path);
+    pub async fn serve_until_stop(
+        mut self,
+        mut signals: ProcessSignals,
+        closer: &mut LedgerCloser,
+    ) -> Result<(), ServerError> {
+        let mut watch = ConfigFileWatcher::new(&self.source.path);
         heap::trim();
         self.systemd.ready(&self.current_keeper.get()).await;
         let (cores, current_keeper) = (self.cores.clone(), Arc::clone(&self.current_keeper));
@@ -218,16 +226,16 @@ impl Running {
             .spawn(self.systemd.clone().heartbeat(cores, current_keeper));
         let outcome = loop {
             // No branch loses anything if another one wins.
-            let order = tokio::select! {
+            let reload_request = tokio::select! {
                 intent = signals.next() => match intent {
-                    Intent::Stop => break Ok(()),
-                    Intent::Reload => None,
+                    SignalAction::Stop => break Ok(()),
+                    SignalAction::Reload => None,
                 },
-                Some(order) = self.reloads.recv() => Some(order),
+                Some(reload_request) = self.reloads.recv() => Some(reload_request),
                 () = watch.changed(), if self.config.reload_on_change => None,
-                failure = failed(&mut self.tenures) => break Err(failure),
+                failure = wait_for_failure(&mut self.ownership_follower) => break Err(failure),
             };
-            self = self.reload_aside(order).await;
+            self = self.reload_on_thread(reload_request).await;
         };
         // During a stop, systemd uses its timeout in place of the watchdog.
         heartbeat.abort();
@@ -236,13 +244,15 @@ impl Running {
 
     /// Reloads on a thread of its own. That takes long with many rules or marks, and this thread must go on taking
     /// connections and answering at the admin address.
-    async fn reload_aside(mut self, order: Option<Reload>) -> Running {
+    async fn reload_on_thread(mut self, reload_request: Option<ReloadRequest>) -> RunningServer {
         let runtime = Handle::current();
         let reloading = tokio::task::spawn_blocking(move || {
-            let forget_old_names = order.as_ref().is_some_and(|order| order.forget_old_names);
+            let forget_old_names = reload_request
+                .as_ref()
+                .is_some_and(|reload_request| reload_request.forget_old_names);
             let outcome = self.reload(&runtime, forget_old_names);
             heap::trim();
-            let _nobody_waits = order.map(|order| order.reply.send(outcome));
+            let _nobody_waits = reload_request.map(|reload_request| reload_request.reply.send(outcome));
             self
         });
         let reloaded = reloading.await;
@@ -250,16 +260,16 @@ impl Running {
     }
 
     /// Reads the configuration again, and takes it if it is valid. Otherwise nothing changes.
-    fn reload(&mut self, runtime: &Handle, forget_old_names: bool) -> Result<Reloaded, NotReloaded> {
+    fn reload(&mut self, runtime: &Handle, forget_old_names: bool) -> Result<ReloadReport, ReloadError> {
         runtime.block_on(self.systemd.reloading());
         let outcome = match panic::catch_unwind(|| (self.source.load)(&self.source.path)) {
             Ok(Ok((config, warnings))) => {
                 let warnings = warnings.iter().map(ToString::to_string);
                 let warnings = warnings.chain(reload::warnings(&self.config, &config)).collect();
-                self.take(runtime, config, warnings, forget_old_names)
+                self.apply_config(runtime, config, warnings, forget_old_names)
             }
-            Ok(Err(problems)) => Err(NotReloaded(problems.to_string())),
-            Err(_panic) => Err(NotReloaded(
+            Ok(Err(problems)) => Err(ReloadError(problems.to_string())),
+            Err(_panic) => Err(ReloadError(
                 "fencegate has failed while it read the file; its log says where".into(),
             )),
         };
@@ -274,17 +284,17 @@ impl Running {
         outcome
     }
 
-    fn take(
+    fn apply_config(
         &mut self,
         runtime: &Handle,
-        config: Config,
+        config: GateConfig,
         mut warnings: Vec<String>,
         forget_old_names: bool,
-    ) -> Result<Reloaded, NotReloaded> {
+    ) -> Result<ReloadReport, ReloadError> {
         let changed = reload::changed(&self.config.shown, &config.shown);
         reload::check_fixed(&changed, &config.store)?;
-        let effective = Effective::of(&config);
-        config.set_session_keys(&effective.json);
+        let effective = EffectiveConfig::of(&config);
+        config.set_reload_keys(&effective.json);
         reload::check_kinds(&self.config, &effective.kinds)?;
         // Before the lock is taken, because a source can be slow.
         runtime.block_on(self.roles.prepare(&config))?;
@@ -298,25 +308,25 @@ impl Running {
             self.on_pause.settle_after(&config),
         )?;
         let watcher = (config.locks != self.config.locks)
-            .then(|| Watcher::new(&config.locks, &self.current_keeper, &self.metrics));
+            .then(|| LockWatcher::new(&config.locks, &self.current_keeper, &self.metrics));
         let watcher = watcher
             .transpose()
-            .map_err(|error| NotReloaded(error.to_string()))?;
+            .map_err(|error| ReloadError(error.to_string()))?;
         self.proof
             .prepare(&config.listeners, forget_old_names)
-            .map_err(|error| NotReloaded(format!("the new stores can't be recorded: {error}")))?;
-        let fresh = self.listeners.listen_anew(&config.listeners);
-        let fresh = fresh.map_err(|failure| NotReloaded(failure.to_string()))?;
+            .map_err(|error| ReloadError(format!("the new stores can't be recorded: {error}")))?;
+        let new_sockets = self.listeners.bind_new_addresses(&config.listeners);
+        let new_sockets = new_sockets.map_err(|failure| ReloadError(failure.to_string()))?;
         // The last step that can fail, because from now on other gates count with the new rules.
         let agreed = naming.propose(&config, &effective, forget_old_names)?;
         let renames = new_renames(&config.listeners, &self.config.listeners);
         if !renames.is_empty() && self.current_keeper.get().doubts.has_unsettled_run() {
             warnings.push(reload::WRITES_OF_A_CRASH.to_owned());
         }
-        let linking = Linking::begin(self.current_keeper.get(), renames);
+        let barriers = RenameTracker::begin(self.current_keeper.get(), renames);
         let old_names = self.listeners.replace(
             &config.listeners,
-            fresh,
+            new_sockets,
             config.shutdown_timeout,
             forget_old_names,
         );
@@ -328,11 +338,11 @@ impl Running {
             self.watcher = watcher;
             self.metrics.locks.clear();
         }
-        self.current_keeper.forget_by(Forgetting::of(config.fences()));
+        self.current_keeper.forget_by(ForgetPolicy::of(config.fences()));
         self.metrics.limit_raises(config.log.max_raises_per_second);
         self.log.set_level(config.log.level);
         self.certificates.abort();
-        self.certificates = tokio::spawn(Certificates::of(&config, &self.metrics).watch());
+        self.certificates = tokio::spawn(SecretFileWatcher::of(&config, &self.metrics).watch());
         self.roles.replace(&config, &self.metrics);
         self.effective.store(Arc::new(effective));
         self.gates.store(Arc::new(self.listeners.gates().collect()));
@@ -342,7 +352,7 @@ impl Running {
             // A core answers after it has taken its new gates. A core that hangs must not hang this thread too.
             let _late = tokio::time::timeout(Duration::from_secs(2), self.cores.are_alive()).await;
         });
-        linking.link(self.listeners.overruled_work());
+        barriers.install_barriers(self.listeners.overruled_work());
         warnings.extend(runtime.block_on(self.listeners.wait_for_loose_sessions(Duration::from_secs(2))));
         warnings.extend(naming.conclude(
             (&self.config, self.effective.load_full()),
@@ -350,9 +360,9 @@ impl Running {
             forget_old_names,
         ));
         drop(naming);
-        self.own_logins = OwnLogins::start(self.listeners.gates());
+        self.own_logins = OwnLoginChecks::start(self.listeners.gates());
         warnings.extend(runtime.block_on(self.own_logins.warnings()));
-        Ok(Reloaded {
+        Ok(ReloadReport {
             file: self.source.path.display().to_string(),
             changed,
             old_names,
@@ -363,10 +373,10 @@ impl Running {
 
     async fn stop(
         mut self,
-        signals: &mut Signals,
-        outcome: Result<(), Failure>,
-        closer: &mut Closer,
-    ) -> Result<(), Failure> {
+        signals: &mut ProcessSignals,
+        outcome: Result<(), ServerError>,
+        closer: &mut LedgerCloser,
+    ) -> Result<(), ServerError> {
         let (drain_delay, shutdown_timeout) = (self.config.drain_delay, self.config.shutdown_timeout);
         tracing::info!(
             ?drain_delay,
@@ -380,7 +390,7 @@ impl Running {
         // An order to reload must not wait for the end of a long stop.
         drop(self.reloads);
         self.systemd.stopping(drain_delay + shutdown_timeout).await;
-        let stop = Stop {
+        let stop = GracefulStop {
             config: &self.config,
             current_keeper: &self.current_keeper,
             cores: &self.cores,
@@ -399,7 +409,7 @@ impl Running {
                 "connections that had not ended are closed now"
             );
         }
-        self.cores.tell(|| Message::Abort);
+        self.cores.broadcast(|| CoreMessage::Abort);
         self.cores.join().await;
         self.tasks.abort_all();
         self.certificates.abort();
@@ -408,8 +418,8 @@ impl Running {
         drop(stop_admin);
         // A client that keeps its connection to the admin address must not delay the end of the process.
         let _late = tokio::time::timeout(Duration::from_millis(200), admin).await;
-        if let Some(tenures) = self.tenures {
-            tenures.abort();
+        if let Some(ownership_follower) = self.ownership_follower {
+            ownership_follower.abort();
         }
         outcome
     }
@@ -425,11 +435,11 @@ async fn sum_up_refusals(metrics: Arc<Metrics>) {
 
 /// Waits until this instance can't follow the ownership of a shared store any more. Without a shared store it
 /// waits forever.
-async fn failed(tenures: &mut Option<JoinHandle<Failure>>) -> Failure {
-    match tenures {
-        Some(tenures) => match tenures.await {
+async fn wait_for_failure(ownership_follower: &mut Option<JoinHandle<ServerError>>) -> ServerError {
+    match ownership_follower {
+        Some(ownership_follower) => match ownership_follower.await {
             Ok(failure) => failure,
-            Err(error) => Failure::System(std::io::Error::other(error)),
+            Err(error) => ServerError::System(std::io::Error::other(error)),
         },
         None => std::future::pending().await,
     }

@@ -8,22 +8,22 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::listeners::Listeners;
+use super::listeners::ListenerSet;
 use crate::base::Token;
 use crate::gate::{HolderKey, SessionState};
 use crate::marks::keeper::CurrentKeeper;
 
 pub struct SessionWait<'a> {
     current_keeper: &'a CurrentKeeper,
-    sessions: Vec<Awaited>,
+    sessions: Vec<AwaitedSession>,
     /// The holders whose later sessions count.
     holders: HashSet<(Token, HolderKey)>,
     follows_holders: bool,
     until: Instant,
-    closes_at_rest: bool,
+    closes_when_idle: bool,
 }
 
-struct Awaited {
+struct AwaitedSession {
     session: Arc<SessionState>,
     /// A session that goes on with another token is a new holder's.
     token: Option<Token>,
@@ -32,44 +32,44 @@ struct Awaited {
 impl<'a> SessionWait<'a> {
     /// For the sessions whose clients have spoken.
     pub fn begin(
-        listeners: &Listeners,
+        listeners: &ListenerSet,
         current_keeper: &'a CurrentKeeper,
         shutdown_timeout: Duration,
     ) -> Self {
         let mut sessions = listeners.sessions();
         sessions.retain(|session| session.is_described());
-        sessions.retain(|session| !session.is_of_requests() || session.holding().is_some());
+        sessions.retain(|session| !session.tracks_requests() || session.held_token().is_some());
         let settle_after = sessions.iter().map(|session| session.settle_after).max();
-        let patience = patience(shutdown_timeout, settle_after.unwrap_or_default());
-        let mut wait = SessionWait::until(Instant::now() + patience, sessions, current_keeper);
-        wait.holders = wait.sessions.iter().flat_map(Awaited::holder).collect();
+        let timeout = wait_timeout(shutdown_timeout, settle_after.unwrap_or_default());
+        let mut wait = SessionWait::until(Instant::now() + timeout, sessions, current_keeper);
+        wait.holders = wait.sessions.iter().flat_map(AwaitedSession::holder).collect();
         wait.follows_holders = true;
         wait
     }
 
     /// The short wait for sessions that have begun since this one did. Without it, a new holder would be cut in its
     /// login, because it ends the last session that the stop has waited for.
-    pub fn for_newcomers(&self, listeners: &Listeners) -> SessionWait<'a> {
+    pub fn for_newcomers(&self, listeners: &ListenerSet) -> SessionWait<'a> {
         let mut sessions = listeners.sessions();
-        sessions.retain(|session| !session.is_of_requests());
+        sessions.retain(|session| !session.tracks_requests());
         let until = self.until.min(Instant::now() + NEWCOMERS_MAX);
         SessionWait::until(until, sessions, self.current_keeper)
     }
 
     fn until(until: Instant, sessions: Vec<Arc<SessionState>>, current_keeper: &'a CurrentKeeper) -> Self {
-        sessions.iter().for_each(|session| session.watch());
+        sessions.iter().for_each(|session| session.watch_transaction());
         SessionWait {
             current_keeper,
-            sessions: sessions.into_iter().map(Awaited::of).collect(),
+            sessions: sessions.into_iter().map(AwaitedSession::of).collect(),
             holders: HashSet::new(),
             follows_holders: false,
             until,
-            closes_at_rest: false,
+            closes_when_idle: false,
         }
     }
 
     /// Waits for at most `pause`. False if the wait is over.
-    pub async fn goes_on(&mut self, listeners: &Listeners, pause: Duration) -> bool {
+    pub async fn goes_on(&mut self, listeners: &ListenerSet, pause: Duration) -> bool {
         let Some(session) = self.next(listeners).filter(|_| Instant::now() < self.until) else {
             return false;
         };
@@ -80,32 +80,32 @@ impl<'a> SessionWait<'a> {
 
     /// A session to wait for. Each step looks only once: a session that ends between two looks would hide its
     /// holder's next one.
-    fn next(&mut self, listeners: &Listeners) -> Option<Arc<SessionState>> {
+    fn next(&mut self, listeners: &ListenerSet) -> Option<Arc<SessionState>> {
         let found = self.awaited().next().cloned();
         found.or_else(|| self.follow_holders(listeners)).or_else(|| {
-            self.close_at_rest();
+            self.close_when_idle();
             self.awaited().next().cloned()
         })
     }
 
     /// Takes up the later sessions of the present holders, and returns one to wait for. A holder without any has left
     /// for good.
-    fn follow_holders(&mut self, listeners: &Listeners) -> Option<Arc<SessionState>> {
+    fn follow_holders(&mut self, listeners: &ListenerSet) -> Option<Arc<SessionState>> {
         if !self.follows_holders {
             return None;
         }
         // A Redis connection may have used its first resource since.
         self.holders
-            .extend(self.sessions.iter().flat_map(Awaited::holder));
+            .extend(self.sessions.iter().flat_map(AwaitedSession::holder));
         let holders = std::mem::take(&mut self.holders);
         self.sessions.retain(|awaited| awaited.token.is_none());
         let (keeper, mut found) = (self.current_keeper.get(), None);
         for session in listeners.sessions() {
-            let Some(holding) = session.holding() else {
+            let Some(holding) = session.held_token() else {
                 continue;
             };
             let token = Some(holding.token);
-            let awaited = Awaited { session, token };
+            let awaited = AwaitedSession { session, token };
             if awaited.holder().any(|key| holders.contains(&key)) {
                 if found.is_none() && !holding.is_stale(&keeper) {
                     found = Some(Arc::clone(&awaited.session));
@@ -119,11 +119,11 @@ impl<'a> SessionWait<'a> {
     }
 
     /// From now on the sessions end between two transactions, except those of holders.
-    pub fn close_at_rest(&mut self) {
-        if !std::mem::replace(&mut self.closes_at_rest, true) {
+    pub fn close_when_idle(&mut self) {
+        if !std::mem::replace(&mut self.closes_when_idle, true) {
             self.sessions
                 .iter()
-                .for_each(|awaited| awaited.session.close_at_rest());
+                .for_each(|awaited| awaited.session.close_when_idle());
         }
     }
 
@@ -154,8 +154,8 @@ impl<'a> SessionWait<'a> {
 
     fn awaited(&self) -> impl Iterator<Item = &Arc<SessionState>> {
         let keeper = self.current_keeper.get();
-        let counts = move |Awaited { session, token }: &&Awaited| {
-            let holding = session.holding().filter(|now| Some(now.token) == *token);
+        let counts = move |AwaitedSession { session, token }: &&AwaitedSession| {
+            let holding = session.held_token().filter(|now| Some(now.token) == *token);
             session.is_busy() || holding.is_some_and(|holding| !holding.is_stale(&keeper))
         };
         self.sessions
@@ -165,10 +165,10 @@ impl<'a> SessionWait<'a> {
     }
 }
 
-impl Awaited {
-    fn of(session: Arc<SessionState>) -> Awaited {
-        let token = session.holding().map(|holding| holding.token);
-        Awaited { session, token }
+impl AwaitedSession {
+    fn of(session: Arc<SessionState>) -> AwaitedSession {
+        let token = session.held_token().map(|holding| holding.token);
+        AwaitedSession { session, token }
     }
 
     /// Each way to know its holder again.
@@ -180,7 +180,7 @@ impl Awaited {
 }
 
 /// A session that is cut can leave a doubt, which has to end within `shutdown_timeout` too.
-fn patience(shutdown_timeout: Duration, settle_after: Duration) -> Duration {
+fn wait_timeout(shutdown_timeout: Duration, settle_after: Duration) -> Duration {
     match shutdown_timeout.saturating_sub(settle_after) {
         Duration::ZERO => shutdown_timeout / 2,
         spare => spare - CLOSING.min(spare / 2),
@@ -194,12 +194,12 @@ const NAMED_MAX: usize = 20;
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, patience};
+    use super::{Duration, wait_timeout};
 
     #[test]
     fn the_wait_leaves_time_for_a_doubt_if_there_is_any() {
         for (timeout, settle_after, expected) in [(600, 60, 538), (75, 60, 13), (62, 60, 1), (30, 60, 15)] {
-            let found = patience(Duration::from_secs(timeout), Duration::from_secs(settle_after));
+            let found = wait_timeout(Duration::from_secs(timeout), Duration::from_secs(settle_after));
             assert_eq!(found, Duration::from_secs(expected));
         }
     }

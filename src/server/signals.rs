@@ -6,23 +6,23 @@ use std::io;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::observe::log::Lines;
+use crate::observe::log::LogHandle;
 
 /// All signals that the process listens to.
 #[derive(Debug)]
-pub struct Signals {
+pub struct ProcessSignals {
     terminate: Signal,
     interrupt: Signal,
     hangup: Signal,
     user1: Signal,
     user2: Signal,
-    log: Lines,
+    log: LogHandle,
 }
 
-impl Signals {
+impl ProcessSignals {
     /// Begins to listen for them.
-    pub fn new(log: Lines) -> io::Result<Signals> {
-        Ok(Signals {
+    pub fn new(log: LogHandle) -> io::Result<ProcessSignals> {
+        Ok(ProcessSignals {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
             hangup: signal(SignalKind::hangup())?,
@@ -33,12 +33,12 @@ impl Signals {
     }
 
     /// Waits for the next signal that asks for a stop or a reload.
-    pub async fn next(&mut self) -> Intent {
+    pub async fn next(&mut self) -> SignalAction {
         loop {
             tokio::select! {
-                _ = self.terminate.recv() => return Intent::Stop,
-                _ = self.interrupt.recv() => return Intent::Stop,
-                _ = self.hangup.recv() => return Intent::Reload,
+                _ = self.terminate.recv() => return SignalAction::Stop,
+                _ = self.interrupt.recv() => return SignalAction::Stop,
+                _ = self.hangup.recv() => return SignalAction::Reload,
                 _ = self.user1.recv() => {
                     self.log.reopen();
                     tracing::info!("SIGUSR1: the log file is opened again");
@@ -50,7 +50,7 @@ impl Signals {
 
     /// Waits for the next signal that asks for a stop.
     pub async fn stop(&mut self) {
-        while self.next().await == Intent::Reload {
+        while self.next().await == SignalAction::Reload {
             tracing::info!("SIGHUP: fencegate is stopping, and does not read the configuration again");
         }
     }
@@ -58,7 +58,7 @@ impl Signals {
 
 /// What a signal asks for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Intent {
+pub enum SignalAction {
     /// Stop.
     Stop,
     /// Read the configuration again.

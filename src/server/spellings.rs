@@ -6,19 +6,19 @@
 
 use std::collections::{HashMap, HashSet};
 
-use crate::decide::rules::Rename;
-use crate::gate::Config;
-use crate::marks::ledger::{Ledger, StoreError};
+use crate::decide::rules::FenceRename;
+use crate::gate::GateConfig;
+use crate::marks::ledger::{Ledger, LedgerError};
 
 /// Gives each listener the other spellings of its resources. It reads the ledger only during such a rename.
-pub(super) fn note_spellings(config: &Config, ledger: &dyn Ledger) -> Result<(), StoreError> {
+pub(super) fn load_spellings(config: &GateConfig, ledger: &dyn Ledger) -> Result<(), LedgerError> {
     let confirming = config.locks.iter().filter(|service| service.confirm);
     // The service refuses each old token there. And it would refuse the present one for another spelling's lock.
     let is_confirmed = |name: &str| confirming.clone().any(|service| service.names.guard(name));
     for one in &config.listeners {
         let renames = one.settings.renamed_fences(None).into_iter();
         let mut spellings = HashMap::new();
-        for rename in renames.filter(Rename::adds_type).collect::<HashSet<_>>() {
+        for rename in renames.filter(FenceRename::adds_type).collect::<HashSet<_>>() {
             add_spellings(&rename, ledger, &mut spellings)?;
         }
         spellings.retain(|new, _| !is_confirmed(new));
@@ -28,10 +28,10 @@ pub(super) fn note_spellings(config: &Config, ledger: &dyn Ledger) -> Result<(),
 }
 
 fn add_spellings(
-    rename: &Rename,
+    rename: &FenceRename,
     ledger: &dyn Ledger,
     spellings: &mut HashMap<String, Vec<String>>,
-) -> Result<(), StoreError> {
+) -> Result<(), LedgerError> {
     let mut after = None;
     loop {
         let page = ledger.scan(rename.from.pattern.prefix(), after.as_deref(), PAGE_NAMES)?;

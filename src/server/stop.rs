@@ -3,37 +3,37 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use super::core::Cores;
-use super::listeners::Listeners;
-use super::overtime::{LONG, Overtime};
-use super::proof::Proof;
+use super::core::WorkerCores;
+use super::ledger::LedgerCloser;
+use super::listeners::ListenerSet;
+use super::overtime::{LONG, StopOvertime};
+use super::proof::ProofCoordinator;
 use super::session_wait::SessionWait;
-use super::signals::Signals;
-use super::store::Closer;
-use crate::gate::{Config, Phase};
+use super::signals::ProcessSignals;
+use crate::gate::{GateConfig, ListenerPhase};
 use crate::marks::keeper::CurrentKeeper;
 use crate::observe::paced;
 
 /// The parts of the process that a stop needs. The listeners drain already, and the gate is not ready.
-pub struct Stop<'a> {
-    pub config: &'a Config,
+pub struct GracefulStop<'a> {
+    pub config: &'a GateConfig,
     pub current_keeper: &'a CurrentKeeper,
-    pub cores: &'a Cores,
-    pub proof: &'a Proof,
+    pub cores: &'a WorkerCores,
+    pub proof: &'a ProofCoordinator,
     pub ready: &'a AtomicBool,
-    pub listeners: &'a mut Listeners,
-    pub closer: &'a mut Closer,
+    pub listeners: &'a mut ListenerSet,
+    pub closer: &'a mut LedgerCloser,
     /// A signal has asked for the stop, and nothing has failed.
     pub is_planned: bool,
 }
 
-impl<'a> Stop<'a> {
-    pub async fn run(mut self, signals: &mut Signals) {
+impl<'a> GracefulStop<'a> {
+    pub async fn run(mut self, signals: &mut ProcessSignals) {
         self.current_keeper.etcd().announce_stop();
         let is_hurried = self.is_planned && !self.wait_for_drain_delay(signals).await;
         let deadline = Instant::now() + self.config.shutdown_timeout;
         let mut sessions = None;
-        if self.is_planned && self.config.behaviour().stops_patiently {
+        if self.is_planned && self.config.behaviour().stop_waits_for_sessions {
             sessions = Some(self.wait_for_sessions(is_hurried, signals).await);
         }
         tokio::select! {
@@ -44,7 +44,7 @@ impl<'a> Stop<'a> {
     }
 
     /// False if a signal has ended the delay.
-    async fn wait_for_drain_delay(&self, signals: &mut Signals) -> bool {
+    async fn wait_for_drain_delay(&self, signals: &mut ProcessSignals) -> bool {
         let signal = tokio::time::timeout(self.config.drain_delay, signals.stop()).await;
         if signal.is_ok() {
             tracing::info!("second signal to stop: drain_delay ends now");
@@ -52,7 +52,7 @@ impl<'a> Stop<'a> {
         signal.is_err()
     }
 
-    async fn wait_for_sessions(&mut self, is_hurried: bool, signals: &mut Signals) -> SessionWait<'a> {
+    async fn wait_for_sessions(&mut self, is_hurried: bool, signals: &mut ProcessSignals) -> SessionWait<'a> {
         if self.does_another_gate_serve() {
             self.listeners.stop_accepting().await;
         }
@@ -77,7 +77,7 @@ impl<'a> Stop<'a> {
         let begun = Instant::now();
         let mut accepts_until = begun;
         let mut log_at = begun;
-        while wait.goes_on(self.listeners, LOOK_AGAIN).await {
+        while wait.goes_on(self.listeners, POLL_INTERVAL).await {
             let now = Instant::now();
             if now < begun + LONG {
                 continue;
@@ -88,7 +88,7 @@ impl<'a> Stop<'a> {
                 accepts_until = now + self.config.drain_delay;
             } else if accepts_until <= now {
                 self.listeners.stop_accepting().await;
-                wait.close_at_rest();
+                wait.close_when_idle();
             }
             if log_at <= now {
                 wait.log_awaited();
@@ -98,7 +98,7 @@ impl<'a> Stop<'a> {
     }
 
     fn does_another_gate_serve(&self) -> bool {
-        match self.config.behaviour().stops_patiently {
+        match self.config.behaviour().stop_waits_for_sessions {
             true => self.current_keeper.etcd().does_another_gate_serve(),
             false => self.config.are_all_active(),
         }
@@ -128,14 +128,14 @@ impl<'a> Stop<'a> {
             && self.accept_again();
         if has_overtime {
             self.serve_overtime(deadline).await;
-            self.listeners.hurry();
+            self.listeners.shorten_grace();
         }
         if let Some(earlier) = sessions {
             self.listeners.stop_accepting().await;
             let mut wait = earlier.for_newcomers(self.listeners);
-            while wait.goes_on(self.listeners, LOOK_AGAIN).await {}
+            while wait.goes_on(self.listeners, POLL_INTERVAL).await {}
             wait.log_unfinished();
-            self.listeners.hurry();
+            self.listeners.shorten_grace();
         }
         self.listeners.close().await;
         self.wait_until_settled(has_overtime, deadline).await;
@@ -166,7 +166,7 @@ impl<'a> Stop<'a> {
                     self.closer.hand_over(is_settled);
                 }
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -175,7 +175,7 @@ impl<'a> Stop<'a> {
     async fn serve_overtime(&self, deadline: Instant) {
         let is_shared = self.closer.is_shared();
         let begun = Instant::now();
-        let mut overtime = Overtime::begin(
+        let mut overtime = StopOvertime::begin(
             &self.current_keeper.get(),
             self.config,
             is_shared,
@@ -187,19 +187,19 @@ impl<'a> Stop<'a> {
                 tracing::info!(
                     in_flight = keeper.in_flight(),
                     in_doubt = keeper.in_doubt(),
-                    hold_ms = keeper.hold_left().as_millis(),
+                    hold_ms = keeper.recovery_wait_left().as_millis(),
                     "the stop waits for long requests, lost answers or the wait after a crash: this gate goes on serving meanwhile"
                 );
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.ready.store(false, Ordering::SeqCst);
     }
 }
 
 /// How often a stop looks at the work under way.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long writes may take to reach their commit point after the overtime. Sessions end before that.
-const LAST_WRITES: Duration = Phase::MOMENT.saturating_add(Duration::from_millis(250));
+const LAST_WRITES: Duration = ListenerPhase::SHORT_GRACE.saturating_add(Duration::from_millis(250));
 /// How often the log says whom a stop waits for.
 const LOG_EVERY: Duration = Duration::from_secs(60);

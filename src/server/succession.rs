@@ -4,20 +4,20 @@ use std::cell::LazyCell;
 use std::collections::HashSet;
 use std::net::ToSocketAddrs;
 
-use crate::config::{Configured, Listener, Target, Url};
-use crate::decide::rules::{FenceIndex, Fenced, Rename};
-use crate::gate::Settings;
+use crate::config::{CheckedListener, ListenerConfig, UpstreamTarget, UpstreamUrl};
+use crate::decide::rules::{FenceIndex, FenceRename, FenceSummary};
+use crate::gate::AnySettings;
 
 /// A listener of a configuration.
-pub type One = Configured<Box<dyn Settings>>;
+pub type ConfiguredListener = CheckedListener<Box<dyn AnySettings>>;
 
 /// Which of the old listeners `before` is replaced by `listener`, one of the new ones `all`. It is the old
 /// listener with the same name. If there is none, it is the one at the same address, unless its name is still
 /// in use.
 pub fn replaced_by<'l>(
-    listener: &Listener,
-    all: &[One],
-    before: impl Iterator<Item = &'l Listener> + Clone,
+    listener: &ListenerConfig,
+    all: &[ConfiguredListener],
+    before: impl Iterator<Item = &'l ListenerConfig> + Clone,
 ) -> Option<usize> {
     let mut alike = before
         .enumerate()
@@ -28,7 +28,7 @@ pub fn replaced_by<'l>(
 }
 
 /// What a new listener takes over from the old ones.
-pub struct Successor {
+pub struct ListenerSuccession {
     /// The one that it replaces.
     pub replaced: Option<usize>,
     /// Those that hand their names for resources over to it. The replaced one comes first. The others have the
@@ -36,21 +36,26 @@ pub struct Successor {
     pub predecessors: Vec<usize>,
 }
 
-/// The [`Successor`] for each of the new listeners `all`. Each old listener comes with the number of its rules.
-pub fn successors(all: &[One], before: &[(&Listener, usize)]) -> Vec<Successor> {
-    let replaces = |one: &One| replaced_by(&one.listener, all, before.iter().map(|(old, _)| *old));
+/// The [`ListenerSuccession`] for each of the new listeners `all`. Each old listener comes with the number of its rules.
+pub fn successors(
+    all: &[ConfiguredListener],
+    before: &[(&ListenerConfig, usize)],
+) -> Vec<ListenerSuccession> {
+    let replaces = |configured: &ConfiguredListener| {
+        replaced_by(&configured.listener, all, before.iter().map(|(old, _)| *old))
+    };
     let replaced: Vec<Option<usize>> = all.iter().map(replaces).collect();
     let keeps_its_rules = |at: usize| {
         let mut all = all.iter().zip(&replaced);
-        all.any(|(one, replaced)| *replaced == Some(at) && one.rules >= before[at].1)
+        all.any(|(configured, replaced)| *replaced == Some(at) && configured.rules >= before[at].1)
     };
     let losers: Vec<usize> = (0..before.len()).filter(|at| !keeps_its_rules(*at)).collect();
-    let successor = |(one, replaced): (&One, &Option<usize>)| {
+    let successor = |(configured, replaced): (&ConfiguredListener, &Option<usize>)| {
         let merged = losers.iter().copied().filter(|at| {
-            let (old, new) = (before[*at].0, &one.listener);
+            let (old, new) = (before[*at].0, &configured.listener);
             Some(*at) != *replaced && (old.protocol, &old.upstream.url) == (new.protocol, &new.upstream.url)
         });
-        Successor {
+        ListenerSuccession {
             replaced: *replaced,
             predecessors: replaced.iter().copied().chain(merged).collect(),
         }
@@ -59,33 +64,36 @@ pub fn successors(all: &[One], before: &[(&Listener, usize)]) -> Vec<Successor> 
 }
 
 /// Each of the listeners `all`, with what it takes over from the configuration `before`.
-pub fn with_successors<'a>(all: &'a [One], before: &[One]) -> Vec<(&'a One, Successor)> {
+pub fn with_successors<'a>(
+    all: &'a [ConfiguredListener],
+    before: &[ConfiguredListener],
+) -> Vec<(&'a ConfiguredListener, ListenerSuccession)> {
     let before: Vec<_> = before.iter().map(|old| (&*old.listener, old.rules)).collect();
     all.iter().zip(successors(all, &before)).collect()
 }
 
 /// Gives the listeners `all` the earlier names that a reload from `before` keeps.
-pub fn inherit(all: &[One], before: &[One]) {
-    for (one, Successor { predecessors, .. }) in with_successors(all, before) {
+pub fn inherit(all: &[ConfiguredListener], before: &[ConfiguredListener]) {
+    for (configured, ListenerSuccession { predecessors, .. }) in with_successors(all, before) {
         let earlier: Vec<_> = predecessors.iter().map(|at| &*before[*at].settings).collect();
-        one.settings.inherit(&earlier);
+        configured.settings.inherit(&earlier);
     }
 }
 
 /// The renames that are not finished.
-pub fn renames_of(all: &[One]) -> Vec<Rename> {
+pub fn renames_of(all: &[ConfiguredListener]) -> Vec<FenceRename> {
     all.iter()
-        .flat_map(|one| one.settings.renamed_fences(None))
+        .flat_map(|configured| configured.settings.renamed_fences(None))
         .collect()
 }
 
 /// The renames that a reload from `before` brings, whether it keeps the old names or not.
-pub fn new_renames(all: &[One], before: &[One]) -> Vec<Rename> {
+pub fn new_renames(all: &[ConfiguredListener], before: &[ConfiguredListener]) -> Vec<FenceRename> {
     let mut renames = Vec::new();
-    for (one, Successor { predecessors, .. }) in with_successors(all, before) {
+    for (configured, ListenerSuccession { predecessors, .. }) in with_successors(all, before) {
         let earlier = predecessors.iter().map(|at| &*before[*at].settings);
-        for earlier in earlier.filter(|earlier| one.settings.renames(*earlier)) {
-            renames.extend(one.settings.renamed_fences(Some(earlier)));
+        for earlier in earlier.filter(|earlier| configured.settings.renames(*earlier)) {
+            renames.extend(configured.settings.renamed_fences(Some(earlier)));
         }
     }
     let known: HashSet<_> = renames_of(before).into_iter().chain(renames.clone()).collect();
@@ -98,11 +106,13 @@ pub fn new_renames(all: &[One], before: &[One]) -> Vec<Rename> {
 }
 
 /// Whether `new` still leads to the servers of `old`, perhaps by another name. It may wait for DNS.
-pub fn leads_to(new: &Url, old: &Url) -> bool {
-    let addresses = |url: &Url| -> HashSet<_> {
+pub fn leads_to(new: &UpstreamUrl, old: &UpstreamUrl) -> bool {
+    let addresses = |url: &UpstreamUrl| -> HashSet<_> {
         match &url.target {
-            Target::Tcp { port: 0, .. } | Target::Unix { .. } => HashSet::new(),
-            Target::Tcp { host, port } => (&**host, *port).to_socket_addrs().into_iter().flatten().collect(),
+            UpstreamTarget::Tcp { port: 0, .. } | UpstreamTarget::Unix { .. } => HashSet::new(),
+            UpstreamTarget::Tcp { host, port } => {
+                (&**host, *port).to_socket_addrs().into_iter().flatten().collect()
+            }
         }
     };
     new.includes(old) || !addresses(new).is_disjoint(&addresses(old))
@@ -111,9 +121,9 @@ pub fn leads_to(new: &Url, old: &Url) -> bool {
 /// Whether the rules of `new` may guard data that the clients of `old` can write. `fences` are those of `old`.
 /// One server can have several names, so only its port is compared. A URL of several servers has port 0, and may
 /// lead anywhere.
-pub fn may_share_data(old: &Listener, fences: &[Fenced], new: &One) -> bool {
+pub fn may_share_data(old: &ListenerConfig, fences: &[FenceSummary], new: &ConfiguredListener) -> bool {
     let is_same_server = match (&old.upstream.url.target, &new.listener.upstream.url.target) {
-        (Target::Tcp { port, .. }, Target::Tcp { port: other, .. }) => {
+        (UpstreamTarget::Tcp { port, .. }, UpstreamTarget::Tcp { port: other, .. }) => {
             port == other || *port == 0 || *other == 0
         }
         (target, other) => target == other,
@@ -121,9 +131,11 @@ pub fn may_share_data(old: &Listener, fences: &[Fenced], new: &One) -> bool {
     let others = LazyCell::new(|| FenceIndex::of(new.fences.iter().map(|(_, other)| other.clone())));
     is_same_server
         || old.bind == new.listener.bind
-        || fences.iter().any(|fence| others.first_like(fence).is_some())
+        || fences
+            .iter()
+            .any(|fence| others.first_overlapping(fence).is_some())
 }
 
-fn is_gone(old: &Listener, all: &[One]) -> bool {
-    all.iter().all(|one| one.listener.name != old.name)
+fn is_gone(old: &ListenerConfig, all: &[ConfiguredListener]) -> bool {
+    all.iter().all(|configured| configured.listener.name != old.name)
 }

@@ -10,7 +10,7 @@ use crate::config::means_the_same;
 /// One line about the `keys` that differ. `before` and `after` are the configurations as the admin address shows them,
 /// or null if they are not known.
 pub(crate) fn summary(keys: &[String], before: &Value, after: &Value) -> String {
-    let mut changes = Changes::default();
+    let mut changes = ConfigChanges::default();
     if keys.len() > NAMES_MAX && before.is_object() && after.is_object() {
         changes.compare_entry(None, before, after);
     }
@@ -31,19 +31,19 @@ pub(crate) fn summary(keys: &[String], before: &Value, after: &Value) -> String 
 
 /// Each text names an entry, as `rule job of listener s3`, or a key at the top.
 #[derive(Default)]
-struct Changes {
+struct ConfigChanges {
     added: Vec<String>,
     removed: Vec<String>,
     changed: Vec<String>,
 }
 
-impl Changes {
+impl ConfigChanges {
     /// `entry` is `None` for the whole configuration.
     fn compare_entry(&mut self, entry: Option<&str>, before: &Value, after: &Value) {
         let mut keys = Vec::new();
         for key in keys_of(before, after) {
             let (before, after) = (&before[key], &after[key]);
-            match Named::of(before).zip(Named::of(after)) {
+            match NamedEntries::of(before).zip(NamedEntries::of(after)) {
                 Some((before, after)) => {
                     self.compare_lists(entry, key, &before, &after);
                     keys.extend(
@@ -63,7 +63,13 @@ impl Changes {
     }
 
     /// `key` is the name of the lists, as `rules`.
-    fn compare_lists(&mut self, owner: Option<&str>, key: &str, before: &Named<'_>, after: &Named<'_>) {
+    fn compare_lists(
+        &mut self,
+        owner: Option<&str>,
+        key: &str,
+        before: &NamedEntries<'_>,
+        after: &NamedEntries<'_>,
+    ) {
         let kind = key.strip_suffix('s').unwrap_or(key);
         let owner = owner.map(|owner| format!(" of {owner}")).unwrap_or_default();
         let entry = |name: &str| format!("{kind} {name}{owner}");
@@ -82,28 +88,28 @@ impl Changes {
 }
 
 /// A list whose entries have different names.
-struct Named<'v> {
+struct NamedEntries<'v> {
     names: Vec<&'v str>,
     entries: HashMap<&'v str, &'v Value>,
 }
 
-impl<'v> Named<'v> {
+impl<'v> NamedEntries<'v> {
     /// A key that is left out counts as an empty list.
-    fn of(value: &'v Value) -> Option<Named<'v>> {
+    fn of(value: &'v Value) -> Option<NamedEntries<'v>> {
         let list: &[Value] = if value.is_null() { &[] } else { value.as_array()? };
         let names: Vec<_> = list
             .iter()
             .map(|entry| entry["name"].as_str())
             .collect::<Option<_>>()?;
         let entries: HashMap<_, _> = names.iter().copied().zip(list).collect();
-        (entries.len() == list.len()).then_some(Named { names, entries })
+        (entries.len() == list.len()).then_some(NamedEntries { names, entries })
     }
 
-    fn has_other_order(&self, other: &Named<'v>) -> bool {
+    fn has_other_order(&self, other: &NamedEntries<'v>) -> bool {
         !self.names_in(other).eq(other.names_in(self))
     }
 
-    fn names_in(&self, other: &Named<'v>) -> impl Iterator<Item = &'v str> {
+    fn names_in(&self, other: &NamedEntries<'v>) -> impl Iterator<Item = &'v str> {
         self.names
             .iter()
             .copied()

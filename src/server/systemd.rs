@@ -13,19 +13,19 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-use super::core::Cores;
+use super::core::WorkerCores;
 use crate::marks::keeper::{CurrentKeeper, Keeper};
 use crate::observe::paced;
 
 /// The way to the service manager, if there is one.
 #[derive(Clone, Debug)]
-pub struct Systemd(Option<Arc<(UnixDatagram, SocketAddr)>>);
+pub struct SystemdNotifier(Option<Arc<(UnixDatagram, SocketAddr)>>);
 
-impl Systemd {
-    pub fn from_environment() -> Systemd {
+impl SystemdNotifier {
+    pub fn from_environment() -> SystemdNotifier {
         let name = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty());
         let opened = name.map(|name| open(&name).map(Arc::new)).transpose();
-        Systemd(opened.unwrap_or_else(|error| {
+        SystemdNotifier(opened.unwrap_or_else(|error| {
             tracing::warn!(%error, "NOTIFY_SOCKET can't be used: systemd won't learn that fencegate is ready");
             None
         }))
@@ -59,7 +59,7 @@ impl Systemd {
 
     /// Feeds the watchdog and renews the status, but only while every core answers. The store and the
     /// backends aren't asked, because a restart would not bring them back.
-    pub async fn heartbeat(self, cores: Cores, current_keeper: Arc<CurrentKeeper>) {
+    pub async fn heartbeat(self, cores: WorkerCores, current_keeper: Arc<CurrentKeeper>) {
         if self.0.is_none() {
             return;
         }
@@ -109,10 +109,10 @@ fn status(keeper: &Keeper) -> String {
         return "standby: this gate doesn't own the marks".to_owned();
     }
     let mut status = format!("active; fences: {}", keeper.fences());
-    if keeper.store_is_failing() {
+    if keeper.ledger_is_failing() {
         status += "; marks can't be saved";
     }
-    let left = keeper.hold_left();
+    let left = keeper.recovery_wait_left();
     if !left.is_zero() {
         status += &format!("; after a crash, new holders wait {} s more", left.as_secs() + 1);
     }

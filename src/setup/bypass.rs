@@ -1,29 +1,29 @@
 //! Tries a harmless write directly at a store, as a job with the store's address would. It never changes data that
 //! exists. Only a clear refusal counts as closed.
 
-use super::probe::{Job, Probe, Verdict};
+use super::probe::{BypassProbe, BypassVerdict, JobHints};
 use super::stores;
 use crate::clients::ClientError;
 use crate::endpoint::{Endpoint, UrlError};
 use crate::locks::random_id;
 
 /// For a place at which no write is harmless. Only a server that can't be reached is known to be closed.
-pub(super) async fn without_write(server: &Endpoint, job: Job<'_>) -> Verdict {
+pub(super) async fn without_write(server: &Endpoint, job: JobHints<'_>) -> BypassVerdict {
     let name = String::new();
-    let verdict = Probe { server, name, job }.unreachable().await;
-    verdict.unwrap_or(Verdict::Unknown(
+    let verdict = BypassProbe { server, name, job }.unreachable().await;
+    verdict.unwrap_or(BypassVerdict::Unknown(
         "this host can connect, and verify writes nothing at an exact path. Lock the store down by its network".into(),
     ))
 }
 
 /// Tries one server.
-pub(crate) async fn attempt(
+pub(crate) async fn try_direct_write(
     server: &Endpoint,
-    job: Job<'_>,
+    job: JobHints<'_>,
     warnings: &mut Vec<String>,
-) -> Result<Verdict, UrlError> {
-    let store = stores::of(server);
-    let probe = Probe {
+) -> Result<BypassVerdict, UrlError> {
+    let store = stores::driver_for(server);
+    let probe = BypassProbe {
         server: &store.with_account(server, warnings),
         name: format!("fencegate_bypass_{}", random_id()),
         job,
@@ -35,11 +35,11 @@ pub(crate) async fn attempt(
     }
     match store.write_directly(&probe).await {
         Err(ClientError::Url(error)) => Err(error),
-        Ok(Verdict::Closed(why)) if let Some(option) = server.unread_login() => {
-            Ok(Verdict::Unknown(format!(
+        Ok(BypassVerdict::Closed(why)) if let Some(option) = server.unread_login() => {
+            Ok(BypassVerdict::Unknown(format!(
                 "{why}. But the job may log in with the file of {option}, which fencegate can't read; name its user, or its certificate and key in PEM, in place of that option"
             )))
         }
-        tried => Ok(tried.unwrap_or_else(Verdict::from)),
+        tried => Ok(tried.unwrap_or_else(BypassVerdict::from)),
     }
 }

@@ -6,15 +6,15 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use super::draft::{Draft, shell};
-use super::stores::{self, Data};
-use crate::base::url::Parts;
-use crate::clients::in_time;
+use super::draft::{ConfigDraft, shell_quote};
+use super::stores::{self, DataModel};
+use crate::base::url::UrlParts;
+use crate::clients::with_step_timeout;
 use crate::endpoint::{Endpoint, UrlError};
 
 /// Why `init` doesn't take a URL.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum WrongStore {
+pub(crate) enum StoreUrlError {
     #[error("this is no URL; write it as postgres://USER@HOST/DATABASE or http://HOST:PORT/BUCKET")]
     NoUrl,
     #[error(transparent)]
@@ -33,52 +33,52 @@ pub(crate) enum WrongStore {
 /// Why a store gets no configuration.
 #[derive(Debug, thiserror::Error)]
 #[error("{store}: {cause}")]
-pub(crate) struct Stopped {
+pub(crate) struct DraftError {
     store: String,
     cause: io::Error,
 }
 
 /// The URLs of one server. They share a listener, because `--catch` leads an address to only one.
-struct Server {
+struct ServerUrls {
     addresses: Vec<SocketAddr>,
     stores: Vec<Endpoint>,
 }
 
 /// Reads the URL that follows these earlier ones.
-pub(crate) fn read(text: &str, earlier: &[Endpoint]) -> Result<Endpoint, WrongStore> {
-    let parts = Parts::split(text).ok_or(WrongStore::NoUrl)?;
+pub(crate) fn parse_store_url(text: &str, earlier: &[Endpoint]) -> Result<Endpoint, StoreUrlError> {
+    let parts = UrlParts::split(text).ok_or(StoreUrlError::NoUrl)?;
     let url = stores::endpoint_of(parts)?;
-    if stores::of(&url).profile().data == Data::Unknown {
-        return Err(WrongStore::UnknownData);
+    if stores::driver_for(&url).profile().data == DataModel::Unknown {
+        return Err(StoreUrlError::UnknownData);
     }
     if url.server_name().is_empty() {
-        return Err(WrongStore::Socket);
+        return Err(StoreUrlError::Socket);
     }
-    let folder = |url: &Endpoint| Path::new(&url.address()).join(url.login().place);
+    let folder = |url: &Endpoint| Path::new(&url.address()).join(url.login().path);
     let own = folder(&url);
     let overlaps = |other: PathBuf| own.starts_with(&other) || other.starts_with(&own);
     match earlier.iter().map(folder).position(overlaps) {
-        Some(at) if has_files(&url) => Err(WrongStore::Overlap(at + 1, earlier.len() + 1)),
+        Some(at) if has_files(&url) => Err(StoreUrlError::Overlap(at + 1, earlier.len() + 1)),
         _ => Ok(url),
     }
 }
 
 pub(crate) fn is_one_database(urls: &[Endpoint]) -> bool {
-    matches!(urls, [url] if stores::of(url).profile().data == Data::Tables)
+    matches!(urls, [url] if stores::driver_for(url).profile().data == DataModel::Tables)
 }
 
-pub(crate) async fn add_all(draft: &mut Draft, stores: Vec<Endpoint>) -> Result<(), Stopped> {
-    let mut servers: Vec<Server> = Vec::new();
+pub(crate) async fn add_all(draft: &mut ConfigDraft, stores: Vec<Endpoint>) -> Result<(), DraftError> {
+    let mut servers: Vec<ServerUrls> = Vec::new();
     for store in stores {
-        let addresses = in_time(check(draft, &store)).await;
-        let addresses = addresses.map_err(|cause| stopped(&store, cause))?;
+        let addresses = with_step_timeout(check(draft, &store)).await;
+        let addresses = addresses.map_err(|cause| draft_error(&store, cause))?;
         match servers.iter_mut().find(|server| server.has(&store, &addresses)) {
             Some(server) if !server.stores[0].has_tls_of(&store) => {
                 let why = "an earlier URL names this server with other options for TLS; give both the same";
-                return Err(stopped(&store, io::Error::other(why)));
+                return Err(draft_error(&store, io::Error::other(why)));
             }
             Some(server) => server.stores.push(store),
-            None => servers.push(Server {
+            None => servers.push(ServerUrls {
                 addresses,
                 stores: vec![store],
             }),
@@ -86,16 +86,16 @@ pub(crate) async fn add_all(draft: &mut Draft, stores: Vec<Endpoint>) -> Result<
     }
     let sites = servers.iter().filter(|server| has_files(&server.stores[0]));
     draft.resources.has_several_sites = sites.count() > 1;
-    for Server { stores, .. } in servers {
+    for ServerUrls { stores, .. } in servers {
         let urls = Vec::from_iter(&stores);
-        let added = in_time(stores::of(urls[0]).draft(draft, &urls)).await;
-        added.map_err(|cause| stopped(&stores[0], cause))?;
+        let added = with_step_timeout(stores::driver_for(urls[0]).draft(draft, &urls)).await;
+        added.map_err(|cause| draft_error(&stores[0], cause))?;
     }
     Ok(())
 }
 
 /// What must hold for each kind of store. Returns the addresses of the URL's first host.
-async fn check(draft: &mut Draft, url: &Endpoint) -> io::Result<Vec<SocketAddr>> {
+async fn check(draft: &mut ConfigDraft, url: &Endpoint) -> io::Result<Vec<SocketAddr>> {
     if url.has_certificate() {
         return Err(io::Error::other(
             "the job logs in with a certificate, and the gate would show it for clients that have none; write a listener that \
@@ -114,11 +114,11 @@ async fn check(draft: &mut Draft, url: &Endpoint) -> io::Result<Vec<SocketAddr>>
         return Err(io::Error::other(format!(
             "channel_binding=require ties the login to the server's certificate, and no gate can stand between them. The gate can \
              check the certificate and its name instead. If that is enough, unset PGCHANNELBINDING if it is set, and give init {}",
-            shell(&checked.for_job(&user, &url.login().place))
+            shell_quote(&checked.for_job(&user, &url.login().path))
         )));
     }
     if let unknown @ [_, ..] = url.unknown_tls_options() {
-        draft.steps.risk(format!(
+        draft.steps.add_risk(format!(
             "{}: the gate's connection has TLS 1.2 or 1.3 with its own ciphers, and doesn't follow these options: {}.",
             url.address(),
             unknown.join(", ")
@@ -135,7 +135,7 @@ async fn check(draft: &mut Draft, url: &Endpoint) -> io::Result<Vec<SocketAddr>>
     Ok(addresses)
 }
 
-impl Server {
+impl ServerUrls {
     fn has(&self, store: &Endpoint, addresses: &[SocketAddr]) -> bool {
         let first = &self.stores[0];
         let has_name = first.address() == store.address();
@@ -148,11 +148,11 @@ impl Server {
     }
 }
 
-fn stopped(url: &Endpoint, cause: io::Error) -> Stopped {
+fn draft_error(url: &Endpoint, cause: io::Error) -> DraftError {
     let store = url.shown().unwrap_or_default();
-    Stopped { store, cause }
+    DraftError { store, cause }
 }
 
 fn has_files(url: &Endpoint) -> bool {
-    stores::of(url).profile().data == Data::Files
+    stores::driver_for(url).profile().data == DataModel::Files
 }

@@ -4,40 +4,40 @@ use crate::clients::ClientError;
 
 /// Of two outcomes, the greater one counts.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Outcome {
+pub(crate) enum CheckOutcome {
     /// With what was seen.
     Shown(String),
     /// With the reason.
     Unknown(String),
     /// With the cure.
-    Refuted(Severity, String),
+    Refuted(CheckSeverity, String),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Severity {
+pub(crate) enum CheckSeverity {
     /// It leaves the exit code as it is.
     Warning,
     Failure,
 }
 
-impl Outcome {
-    pub(crate) fn failure(cure: String) -> Outcome {
-        Outcome::Refuted(Severity::Failure, cure)
+impl CheckOutcome {
+    pub(crate) fn failure(hint: String) -> CheckOutcome {
+        CheckOutcome::Refuted(CheckSeverity::Failure, hint)
     }
 
-    pub(crate) fn warning(cure: String) -> Outcome {
-        Outcome::Refuted(Severity::Warning, cure)
+    pub(crate) fn warning(hint: String) -> CheckOutcome {
+        CheckOutcome::Refuted(CheckSeverity::Warning, hint)
     }
 
     /// The outcome of a check with several tries.
-    pub(crate) fn worst(tries: Vec<Outcome>) -> Outcome {
+    pub(crate) fn worst(tries: Vec<CheckOutcome>) -> CheckOutcome {
         let worst = tries.into_iter().max();
-        worst.unwrap_or_else(|| Outcome::Unknown("there was nothing to try".into()))
+        worst.unwrap_or_else(|| CheckOutcome::Unknown("there was nothing to try".into()))
     }
 }
 
-impl From<Result<Outcome, ClientError>> for Outcome {
-    fn from(checked: Result<Outcome, ClientError>) -> Outcome {
-        checked.unwrap_or_else(|error| Outcome::Unknown(error.to_string()))
+impl From<Result<CheckOutcome, ClientError>> for CheckOutcome {
+    fn from(checked: Result<CheckOutcome, ClientError>) -> CheckOutcome {
+        checked.unwrap_or_else(|error| CheckOutcome::Unknown(error.to_string()))
     }
 }

@@ -3,19 +3,19 @@
 
 use std::io;
 
-use super::draft::{Draft, TrialRead};
-use super::stores::{self, Answers};
-use crate::base::url::{Host, Parts};
-use crate::clients::{ClientError, in_time};
+use super::draft::{ConfigDraft, TrialRead};
+use super::stores::{self, TrialResponses};
+use crate::base::url::{UrlHost, UrlParts};
+use crate::clients::{ClientError, with_step_timeout};
 use crate::endpoint::Endpoint;
-use crate::hold::OwnPort;
+use crate::hold::InternalPort;
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Mismatch {
+pub(crate) enum TrialError {
     #[error(
         "{store}: a direct read gets \"{direct}\", but the same read through the gate gets \"{through}\""
     )]
-    Answer {
+    Mismatch {
         store: String,
         direct: String,
         through: String,
@@ -26,29 +26,33 @@ pub(crate) enum Mismatch {
 
 impl TrialRead {
     /// In the trial, the listener has this port.
-    pub(crate) async fn compare(&self, draft: &Draft, port: u16) -> Result<(), Mismatch> {
+    pub(crate) async fn compare(&self, draft: &ConfigDraft, port: u16) -> Result<(), TrialError> {
         let store = self.store.shown().unwrap_or_default();
-        match in_time(self.read(draft, port)).await {
-            Ok(Answers { direct, through }) if direct.contains(&through) => Ok(()),
-            Ok(Answers { direct, through }) => Err(Mismatch::Answer {
+        match with_step_timeout(self.read(draft, port)).await {
+            Ok(TrialResponses { direct, through }) if direct.contains(&through) => Ok(()),
+            Ok(TrialResponses { direct, through }) => Err(TrialError::Mismatch {
                 store,
                 direct: direct.join("\" or \""),
                 through,
             }),
-            Err(cause) => Err(Mismatch::Failed { store, cause }),
+            Err(cause) => Err(TrialError::Failed { store, cause }),
         }
     }
 
-    async fn read(&self, draft: &Draft, port: u16) -> Result<Answers, ClientError> {
+    async fn read(&self, draft: &ConfigDraft, port: u16) -> Result<TrialResponses, ClientError> {
         let wrong = || io::Error::from(io::ErrorKind::InvalidInput);
-        let printed = Parts::split(&self.via).ok_or_else(wrong)?.hosts;
-        let own = Host::read(&draft.ip.to_string()).ok_or_else(wrong)?.address(port);
+        let printed = UrlParts::split(&self.via).ok_or_else(wrong)?.hosts;
+        let own = UrlHost::read(&draft.ip.to_string())
+            .ok_or_else(wrong)?
+            .address(port);
         let gate = Endpoint::read(&self.via.replacen(printed, &own, 1))?.trusting_any_certificate()?;
-        let port = match draft.wishes.guards.is_empty() {
-            true => OwnPort::with_made_up_token(&gate, draft.wishes.lock_name.as_deref())?,
-            false => OwnPort::without_token(&gate)?,
+        let port = match draft.options.guards.is_empty() {
+            true => InternalPort::with_made_up_token(&gate, draft.options.lock_name.as_deref())?,
+            false => InternalPort::without_token(&gate)?,
         };
-        let answers = stores::of(&self.store).read_both_ways(self, &port).await;
-        answers.map_err(|error| port.cause_of(error))
+        let responses = stores::driver_for(&self.store)
+            .read_direct_and_via_gate(self, &port)
+            .await;
+        responses.map_err(|error| port.cause_of(error))
     }
 }

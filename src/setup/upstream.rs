@@ -2,15 +2,15 @@
 
 use std::io;
 
-use super::draft::existing::Listener;
+use super::draft::existing::ExistingListener;
 use super::stores::endpoint_of;
-use crate::base::url::{Host, Parts};
+use crate::base::url::{UrlHost, UrlParts};
 use crate::endpoint::{Endpoint, UrlError};
 
-impl Listener {
+impl ExistingListener {
     /// It has the TLS of the gate's connections, and no login.
     pub(crate) fn store(&self) -> io::Result<Endpoint> {
-        let written = self.upstream["url"].as_str().and_then(Parts::split);
+        let written = self.upstream["url"].as_str().and_then(UrlParts::split);
         let Some(mut parts) = written.filter(|parts| parts.scheme != "unix") else {
             return Err(io::Error::other(
                 "its upstream.url names no host and port; close that store by hand, as docs/lock-down.md shows",
@@ -22,17 +22,17 @@ impl Listener {
         self.with_tls(parts).map_err(io::Error::other)
     }
 
-    fn with_tls(&self, parts: Parts<'_>) -> Result<Endpoint, UrlError> {
+    fn with_tls(&self, parts: UrlParts<'_>) -> Result<Endpoint, UrlError> {
         let tls = &self.upstream["tls"];
-        let url = match (tls["server_name"].as_str(), Host::read(parts.hosts)) {
+        let url = match (tls["server_name"].as_str(), UrlHost::read(parts.hosts)) {
             (
                 Some(hosts),
-                Some(Host {
+                Some(UrlHost {
                     name,
                     port: Some(port),
                     ..
                 }),
-            ) => endpoint_of(Parts { hosts, ..parts })?.beside(&name, port)?,
+            ) => endpoint_of(UrlParts { hosts, ..parts })?.for_sibling_listener(&name, port)?,
             _ => endpoint_of(parts)?,
         };
         if tls.is_object() {

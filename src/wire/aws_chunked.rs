@@ -13,7 +13,9 @@
 
 use std::io::Write as _;
 
-use super::Malformed;
+use super::MalformedError;
+#[doc(hidden)]
+pub use crate::released::names::wire::aws_chunked::*;
 
 /// The size of all new chunks but the last. AWS refuses less than 8 KiB, and MinIO more than 16 MiB.
 const CHUNK: u64 = 64 * 1024;
@@ -36,11 +38,11 @@ const CHECKSUMS: &[(&str, usize)] = &[
 
 /// Reads one body and writes the new one. It keeps at most one line, whatever the chunks' sizes.
 ///
-/// The payload's last byte is written only by [`Rewriter::finish`], because a store could take the upload for
+/// The payload's last byte is written only by [`AwsChunkedRewriter::finish`], because a store could take the upload for
 /// whole as soon as it has that byte.
 #[derive(Clone, Debug)]
-pub struct Rewriter {
-    state: State,
+pub struct AwsChunkedRewriter {
+    state: AwsChunkedState,
     /// The part of the current line that has come.
     line: Vec<u8>,
     /// The length of the payload.
@@ -48,27 +50,27 @@ pub struct Rewriter {
     /// How much of the payload is written.
     written: u64,
     last_byte: Option<u8>,
-    checksum: Option<Checksum>,
+    checksum: Option<TrailerChecksum>,
     /// The checksum's value, once it has come.
     value: Vec<u8>,
 }
 
 /// A kind of checksum that can follow the chunks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Checksum {
+pub struct TrailerChecksum {
     name: &'static str,
     len: usize,
 }
 
 /// What comes next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State {
+enum AwsChunkedState {
     Size,
     Payload {
         left: u64,
     },
     PayloadEnd,
-    Checksum(Checksum),
+    Checksum(TrailerChecksum),
     /// minio-go ends the checksum's line with LF, and adds a CRLF.
     Signature {
         after_bare_lf: bool,
@@ -77,11 +79,11 @@ enum State {
     Done,
 }
 
-impl Checksum {
+impl TrailerChecksum {
     /// The checksum that this value of `x-amz-trailer` names.
     #[must_use]
-    pub fn named(name: &[u8]) -> Option<Checksum> {
-        let mut known = CHECKSUMS.iter().map(|&(name, len)| Checksum { name, len });
+    pub fn named(name: &[u8]) -> Option<TrailerChecksum> {
+        let mut known = CHECKSUMS.iter().map(|&(name, len)| TrailerChecksum { name, len });
         known.find(|known| name.eq_ignore_ascii_case(known.name.as_bytes()))
     }
 
@@ -92,12 +94,12 @@ impl Checksum {
     }
 }
 
-impl Rewriter {
+impl AwsChunkedRewriter {
     /// For a payload of `length` bytes, which must be less than 2^63.
     #[must_use]
-    pub fn new(length: u64, checksum: Option<Checksum>) -> Rewriter {
-        Rewriter {
-            state: State::Size,
+    pub fn new(length: u64, checksum: Option<TrailerChecksum>) -> AwsChunkedRewriter {
+        AwsChunkedRewriter {
+            state: AwsChunkedState::Size,
             line: Vec::new(),
             length,
             written: 0,
@@ -110,7 +112,7 @@ impl Rewriter {
     /// The length of the new body.
     #[must_use]
     pub fn new_length(&self) -> u64 {
-        let Some(Checksum { name, len }) = self.checksum else {
+        let Some(TrailerChecksum { name, len }) = self.checksum else {
             return self.length;
         };
         let framing = |size: u64| size.checked_ilog(16).map_or(0, |log| u64::from(log) + 1 + 4);
@@ -122,11 +124,11 @@ impl Rewriter {
     ///
     /// # Errors
     /// The body is malformed or too long. The rewriter must not be used afterwards.
-    pub fn feed(&mut self, mut bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
+    pub fn feed(&mut self, mut bytes: &[u8], out: &mut Vec<u8>) -> Result<(), MalformedError> {
         while !bytes.is_empty() {
             let taken = match self.state {
-                State::Payload { left } => self.take_payload(bytes, left, out),
-                State::Done => return Err(Malformed("bytes follow the end of the chunks")),
+                AwsChunkedState::Payload { left } => self.take_payload(bytes, left, out),
+                AwsChunkedState::Done => return Err(MalformedError("bytes follow the end of the chunks")),
                 _ => self.take_line(bytes)?,
             };
             bytes = &bytes[taken..];
@@ -138,9 +140,9 @@ impl Rewriter {
     ///
     /// # Errors
     /// The body has ended too early.
-    pub fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), Malformed> {
-        if self.state != State::Done {
-            return Err(Malformed("the body ends before its chunks do"));
+    pub fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), MalformedError> {
+        if self.state != AwsChunkedState::Done {
+            return Err(MalformedError("the body ends before its chunks do"));
         }
         if let Some(byte) = self.last_byte.take() {
             self.write(&[byte], out);
@@ -168,8 +170,8 @@ impl Rewriter {
             _ => self.write(payload, out),
         }
         self.state = match left - payload.len() as u64 {
-            0 => State::PayloadEnd,
-            left => State::Payload { left },
+            0 => AwsChunkedState::PayloadEnd,
+            left => AwsChunkedState::Payload { left },
         };
         payload.len()
     }
@@ -194,7 +196,7 @@ impl Rewriter {
         }
     }
 
-    fn take_line(&mut self, bytes: &[u8]) -> Result<usize, Malformed> {
+    fn take_line(&mut self, bytes: &[u8]) -> Result<usize, MalformedError> {
         let bytes = &bytes[..bytes.len().min(LINE_MAX - self.line.len())];
         let end = memchr::memchr(b'\n', bytes);
         let taken = end.map_or(bytes.len(), |at| at + 1);
@@ -209,52 +211,64 @@ impl Rewriter {
     }
 
     /// Reads a line. One that is too long has no LF, so it is refused in every state.
-    fn after(&mut self, line: &[u8]) -> Result<State, Malformed> {
+    fn after(&mut self, line: &[u8]) -> Result<AwsChunkedState, MalformedError> {
         match (self.state, line) {
-            (State::Size, _) => self.after_size(line),
-            (State::PayloadEnd, b"\r\n") => Ok(State::Size),
-            (State::PayloadEnd, _) => Err(Malformed("a chunk doesn't end where its size says")),
-            (State::Checksum(checksum), _) => self.after_checksum(line, checksum),
-            (State::Signature { after_bare_lf: true }, b"\r\n") => {
-                Ok(State::Signature { after_bare_lf: false })
+            (AwsChunkedState::Size, _) => self.after_size(line),
+            (AwsChunkedState::PayloadEnd, b"\r\n") => Ok(AwsChunkedState::Size),
+            (AwsChunkedState::PayloadEnd, _) => {
+                Err(MalformedError("a chunk doesn't end where its size says"))
             }
-            (State::Signature { .. }, _) => value_of("x-amz-trailer-signature", line)
+            (AwsChunkedState::Checksum(checksum), _) => self.after_checksum(line, checksum),
+            (AwsChunkedState::Signature { after_bare_lf: true }, b"\r\n") => {
+                Ok(AwsChunkedState::Signature { after_bare_lf: false })
+            }
+            (AwsChunkedState::Signature { .. }, _) => value_of("x-amz-trailer-signature", line)
                 .filter(|signature| is_signature(signature) && line.ends_with(b"\r\n"))
-                .map(|_| State::LastLine)
-                .ok_or(Malformed("x-amz-trailer-signature must follow the checksum")),
-            (State::LastLine, b"\r\n") => Ok(State::Done),
-            (State::LastLine, _) => Err(Malformed("a trailer that x-amz-trailer has not announced")),
-            (State::Payload { .. } | State::Done, _) => unreachable!("`feed` reads no line in these states"),
+                .map(|_| AwsChunkedState::LastLine)
+                .ok_or(MalformedError("x-amz-trailer-signature must follow the checksum")),
+            (AwsChunkedState::LastLine, b"\r\n") => Ok(AwsChunkedState::Done),
+            (AwsChunkedState::LastLine, _) => {
+                Err(MalformedError("a trailer that x-amz-trailer has not announced"))
+            }
+            (AwsChunkedState::Payload { .. } | AwsChunkedState::Done, _) => {
+                unreachable!("`feed` reads no line in these states")
+            }
         }
     }
 
-    fn after_size(&self, line: &[u8]) -> Result<State, Malformed> {
-        let size = size_of_chunk(line).ok_or(Malformed(
+    fn after_size(&self, line: &[u8]) -> Result<AwsChunkedState, MalformedError> {
+        let size = size_of_chunk(line).ok_or(MalformedError(
             "a chunk must begin with SIZE;chunk-signature=SIGNATURE",
         ))?;
         match (size, self.missing()) {
-            (0, 0) => Ok(self.checksum.map_or(State::LastLine, State::Checksum)),
-            (0, _) => Err(Malformed(
+            (0, 0) => Ok(self
+                .checksum
+                .map_or(AwsChunkedState::LastLine, AwsChunkedState::Checksum)),
+            (0, _) => Err(MalformedError(
                 "the chunks are shorter than x-amz-decoded-content-length",
             )),
-            (left, missing) if left <= missing => Ok(State::Payload { left }),
-            _ => Err(Malformed(
+            (left, missing) if left <= missing => Ok(AwsChunkedState::Payload { left }),
+            _ => Err(MalformedError(
                 "the chunks are longer than x-amz-decoded-content-length",
             )),
         }
     }
 
-    fn after_checksum(&mut self, line: &[u8], checksum: Checksum) -> Result<State, Malformed> {
-        let value = value_of(checksum.name, line).ok_or(Malformed(
+    fn after_checksum(
+        &mut self,
+        line: &[u8],
+        checksum: TrailerChecksum,
+    ) -> Result<AwsChunkedState, MalformedError> {
+        let value = value_of(checksum.name, line).ok_or(MalformedError(
             "the first trailer is not the one that x-amz-trailer has announced",
         ))?;
         let is_base64 = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=".contains(byte);
         if value.len() != checksum.len || !value.iter().all(is_base64) {
-            return Err(Malformed("the checksum is not base64 of the right length"));
+            return Err(MalformedError("the checksum is not base64 of the right length"));
         }
         self.value = value.to_vec();
         let after_bare_lf = !line.ends_with(b"\r\n");
-        Ok(State::Signature { after_bare_lf })
+        Ok(AwsChunkedState::Signature { after_bare_lf })
     }
 }
 

@@ -1,11 +1,13 @@
 //! What a gate has to know of a database session: where its messages end, and whether the server still works
 //! on one. Messages pass in pieces, so a large one needs no large buffer.
 
-use super::Malformed;
+use super::MalformedError;
 use crate::base::Reason;
+#[doc(hidden)]
+pub use crate::released::names::wire::conversation::*;
 
 /// Follows the messages of one session in both directions, after the login.
-pub trait Conversation: Clone + Send + Sync {
+pub trait SqlConversation: Clone + Send + Sync {
     /// The message with which a client ends its session in order.
     const QUIT: &'static [u8];
 
@@ -13,9 +15,9 @@ pub trait Conversation: Clone + Send + Sync {
     ///
     /// # Errors
     /// The client breaks the protocol.
-    fn peek(&self, bytes: &[u8]) -> Result<Upcoming, Malformed>;
+    fn peek(&self, bytes: &[u8]) -> Result<ClientInput, MalformedError>;
 
-    /// Notes that a piece goes to the server. Its length comes from [`Conversation::peek`].
+    /// Notes that a piece goes to the server. Its length comes from [`SqlConversation::peek`].
     fn send(&mut self, piece: &[u8]);
 
     /// Notes the server's next piece, and returns its length. A piece belongs to one message. Zero means that
@@ -23,15 +25,15 @@ pub trait Conversation: Clone + Send + Sync {
     ///
     /// # Errors
     /// The session can't go on.
-    fn receive(&mut self, bytes: &[u8]) -> Result<usize, Malformed>;
+    fn receive(&mut self, bytes: &[u8]) -> Result<usize, MalformedError>;
 
     /// Takes the answer to a statement that the gate has sent in front of the client's message, and returns its length.
-    /// Zero means that none is due, or that it isn't whole. [`Conversation::receive`] takes nothing before it.
+    /// Zero means that none is due, or that it isn't whole. [`SqlConversation::receive`] takes nothing before it.
     ///
     /// # Errors
     /// The server has refused the statement.
     #[doc(hidden)]
-    fn receive_own(&mut self, _bytes: &[u8]) -> Result<usize, Malformed> {
+    fn receive_own(&mut self, _bytes: &[u8]) -> Result<usize, MalformedError> {
         Ok(0)
     }
 
@@ -39,7 +41,7 @@ pub trait Conversation: Clone + Send + Sync {
     fn is_error(&self, bytes: &[u8]) -> bool;
 
     /// What the server does with the messages that it has got whole.
-    fn activity(&self) -> Activity;
+    fn activity(&self) -> ServerActivity;
 
     /// Whether the server's last answer said that a transaction is open.
     fn in_transaction(&self) -> bool;
@@ -97,7 +99,7 @@ pub(super) fn interrupts(sqlstate: &[u8]) -> bool {
 
 /// What to do with the client's next bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Upcoming {
+pub enum ClientInput {
     /// So many bytes are for the server. They belong to one message.
     Piece(usize),
     /// So many bytes are a whole message that may change the session's token or resource.
@@ -112,7 +114,7 @@ pub enum Upcoming {
 
 /// What the server does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Activity {
+pub enum ServerActivity {
     /// Nothing can take effect.
     Idle,
     /// The server works, and will say when it has finished.

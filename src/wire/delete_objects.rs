@@ -7,7 +7,7 @@ use quick_xml::Reader;
 use quick_xml::escape::resolve_xml_entity;
 use quick_xml::events::{BytesDecl, BytesRef, BytesStart, Event};
 
-use super::Malformed;
+use super::MalformedError;
 
 /// The largest body. It has room for the most and longest keys.
 pub const BODY_BYTES_MAX: usize = 2 << 20;
@@ -17,7 +17,7 @@ const KEY_BYTES_MAX: usize = 1024;
 
 /// The element whose content is being read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Inside {
+enum DeleteXmlState {
     /// Before the root.
     Prolog,
     Delete,
@@ -38,22 +38,26 @@ enum Inside {
 ///
 /// # Errors
 /// The body is not XML, or a store could find other keys in it.
-pub fn keys(body: &[u8]) -> Result<Vec<String>, Malformed> {
+pub fn keys(body: &[u8]) -> Result<Vec<String>, MalformedError> {
     let text = std::str::from_utf8(body).map_err(|_| NOT_UTF8)?;
     let mut reader = Reader::from_str(text);
     reader.config_mut().expand_empty_elements = true;
-    let (mut inside, mut keys, mut key) = (Inside::Prolog, Vec::new(), String::new());
+    let (mut state, mut keys, mut key) = (DeleteXmlState::Prolog, Vec::new(), String::new());
     let mut detail = String::new();
     loop {
         let is_first = reader.buffer_position() == 0;
-        match (reader.read_event().map_err(|_| NOT_XML)?, inside) {
+        match (reader.read_event().map_err(|_| NOT_XML)?, state) {
             (Event::Decl(declaration), _) if is_first => check_declaration(&declaration)?,
-            (Event::Start(element), _) => inside = inside.enter(&element)?,
-            (Event::Text(text), Inside::Key) => key += &text.decode().map_err(|_| NOT_UTF8)?,
-            (Event::GeneralRef(reference), Inside::Key) => key.push(resolve(&reference)?),
-            (Event::GeneralRef(reference), Inside::Detail { .. }) => detail.push(resolve(&reference)?),
-            (Event::Text(text), Inside::Detail { .. }) => detail += &text.decode().map_err(|_| NOT_UTF8)?,
-            (Event::End(_), Inside::Detail { .. }) => {
+            (Event::Start(element), _) => state = state.enter(&element)?,
+            (Event::Text(text), DeleteXmlState::Key) => key += &text.decode().map_err(|_| NOT_UTF8)?,
+            (Event::GeneralRef(reference), DeleteXmlState::Key) => key.push(resolve(&reference)?),
+            (Event::GeneralRef(reference), DeleteXmlState::Detail { .. }) => {
+                detail.push(resolve(&reference)?)
+            }
+            (Event::Text(text), DeleteXmlState::Detail { .. }) => {
+                detail += &text.decode().map_err(|_| NOT_UTF8)?
+            }
+            (Event::End(_), DeleteXmlState::Detail { .. }) => {
                 // SeaweedFS makes a path of a version's ID.
                 if std::mem::take(&mut detail)
                     .split(['/', '\\'])
@@ -61,27 +65,29 @@ pub fn keys(body: &[u8]) -> Result<Vec<String>, Malformed> {
                 {
                     return Err(ODD_VERSION);
                 }
-                inside = inside.leave()?;
+                state = state.leave()?;
             }
-            (Event::Text(_), Inside::Quiet) => {}
+            (Event::Text(_), DeleteXmlState::Quiet) => {}
             (Event::Text(text), _) if text.trim_ascii().is_empty() => {}
-            (Event::End(_), Inside::Key) if !(1..=KEY_BYTES_MAX).contains(&key.len()) => return Err(ONE_KEY),
-            (Event::End(_), Inside::Key) if keys.len() == KEYS_MAX => return Err(COUNT),
-            (Event::End(_), Inside::Key) => {
-                keys.push(std::mem::take(&mut key));
-                inside = Inside::Object { has_key: true };
+            (Event::End(_), DeleteXmlState::Key) if !(1..=KEY_BYTES_MAX).contains(&key.len()) => {
+                return Err(ONE_KEY);
             }
-            (Event::End(_), _) => inside = inside.leave()?,
-            (Event::Eof, Inside::Epilog) if keys.is_empty() => return Err(COUNT),
-            (Event::Eof, Inside::Epilog) => return Ok(keys),
+            (Event::End(_), DeleteXmlState::Key) if keys.len() == KEYS_MAX => return Err(COUNT),
+            (Event::End(_), DeleteXmlState::Key) => {
+                keys.push(std::mem::take(&mut key));
+                state = DeleteXmlState::Object { has_key: true };
+            }
+            (Event::End(_), _) => state = state.leave()?,
+            (Event::Eof, DeleteXmlState::Epilog) if keys.is_empty() => return Err(COUNT),
+            (Event::Eof, DeleteXmlState::Epilog) => return Ok(keys),
             (Event::Eof, _) => return Err(NOT_XML),
             _ => return Err(NOT_PLAIN),
         }
     }
 }
 
-impl Inside {
-    fn enter(self, element: &BytesStart<'_>) -> Result<Inside, Malformed> {
+impl DeleteXmlState {
+    fn enter(self, element: &BytesStart<'_>) -> Result<DeleteXmlState, MalformedError> {
         for attribute in element.attributes() {
             let attribute = attribute.map_err(|_| NOT_XML)?;
             let is_namespace = attribute.key.as_namespace_binding().is_some();
@@ -90,30 +96,30 @@ impl Inside {
             }
         }
         match (self, element.name().as_ref()) {
-            (Inside::Prolog, b"Delete") => Ok(Inside::Delete),
-            (Inside::Delete, b"Quiet") => Ok(Inside::Quiet),
-            (Inside::Delete, b"Object") => Ok(Inside::Object { has_key: false }),
-            (Inside::Object { has_key: false }, b"Key") => Ok(Inside::Key),
-            (Inside::Object { has_key: true }, b"Key") => Err(ONE_KEY),
-            (Inside::Object { has_key }, b"VersionId" | b"ETag" | b"LastModifiedTime" | b"Size") => {
-                Ok(Inside::Detail { has_key })
+            (DeleteXmlState::Prolog, b"Delete") => Ok(DeleteXmlState::Delete),
+            (DeleteXmlState::Delete, b"Quiet") => Ok(DeleteXmlState::Quiet),
+            (DeleteXmlState::Delete, b"Object") => Ok(DeleteXmlState::Object { has_key: false }),
+            (DeleteXmlState::Object { has_key: false }, b"Key") => Ok(DeleteXmlState::Key),
+            (DeleteXmlState::Object { has_key: true }, b"Key") => Err(ONE_KEY),
+            (DeleteXmlState::Object { has_key }, b"VersionId" | b"ETag" | b"LastModifiedTime" | b"Size") => {
+                Ok(DeleteXmlState::Detail { has_key })
             }
             _ => Err(NOT_PLAIN),
         }
     }
 
-    fn leave(self) -> Result<Inside, Malformed> {
+    fn leave(self) -> Result<DeleteXmlState, MalformedError> {
         match self {
-            Inside::Delete => Ok(Inside::Epilog),
-            Inside::Quiet | Inside::Object { has_key: true } => Ok(Inside::Delete),
-            Inside::Detail { has_key } => Ok(Inside::Object { has_key }),
-            Inside::Object { has_key: false } => Err(ONE_KEY),
-            Inside::Prolog | Inside::Key | Inside::Epilog => Err(NOT_XML),
+            DeleteXmlState::Delete => Ok(DeleteXmlState::Epilog),
+            DeleteXmlState::Quiet | DeleteXmlState::Object { has_key: true } => Ok(DeleteXmlState::Delete),
+            DeleteXmlState::Detail { has_key } => Ok(DeleteXmlState::Object { has_key }),
+            DeleteXmlState::Object { has_key: false } => Err(ONE_KEY),
+            DeleteXmlState::Prolog | DeleteXmlState::Key | DeleteXmlState::Epilog => Err(NOT_XML),
         }
     }
 }
 
-fn check_declaration(declaration: &BytesDecl<'_>) -> Result<(), Malformed> {
+fn check_declaration(declaration: &BytesDecl<'_>) -> Result<(), MalformedError> {
     // A store that looks for `<Key>` with an expression would find it here too.
     if declaration.iter().any(|byte| b"<>".contains(byte)) {
         return Err(NOT_PLAIN);
@@ -128,23 +134,23 @@ fn check_declaration(declaration: &BytesDecl<'_>) -> Result<(), Malformed> {
     }
 }
 
-fn resolve(reference: &BytesRef<'_>) -> Result<char, Malformed> {
+fn resolve(reference: &BytesRef<'_>) -> Result<char, MalformedError> {
     let named = || resolve_xml_entity(&reference.decode().ok()?)?.chars().next();
     let numbered = reference.resolve_char_ref().map_err(|_| NOT_XML)?;
     numbered.or_else(named).ok_or(NOT_XML)
 }
 
-const NOT_UTF8: Malformed = Malformed("the body of a DeleteObjects must be UTF-8");
-const NOT_XML: Malformed = Malformed("the body of a DeleteObjects is not well-formed XML");
-const NOT_PLAIN: Malformed = Malformed(
+const NOT_UTF8: MalformedError = MalformedError("the body of a DeleteObjects must be UTF-8");
+const NOT_XML: MalformedError = MalformedError("the body of a DeleteObjects is not well-formed XML");
+const NOT_PLAIN: MalformedError = MalformedError(
     "stores could find different keys in this DeleteObjects; send XML 1.0 with only the elements of S3, and without \
      comments, CDATA, attributes, prefixes and a DTD",
 );
-const ONE_KEY: Malformed =
-    Malformed("each Object of a DeleteObjects needs exactly one Key of 1 to 1024 bytes");
-const ODD_VERSION: Malformed =
-    Malformed("a VersionId has a .. segment; send the ID that the store has given");
-const COUNT: Malformed = Malformed("a DeleteObjects needs 1 to 1000 keys");
+const ONE_KEY: MalformedError =
+    MalformedError("each Object of a DeleteObjects needs exactly one Key of 1 to 1024 bytes");
+const ODD_VERSION: MalformedError =
+    MalformedError("a VersionId has a .. segment; send the ID that the store has given");
+const COUNT: MalformedError = MalformedError("a DeleteObjects needs 1 to 1000 keys");
 
 #[cfg(test)]
 mod tests {

@@ -12,14 +12,14 @@ use crate::base::addresses::canonical;
 
 /// The address that a job has connected to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Destination {
+pub(crate) struct PrefaceDestination {
     pub(crate) address: SocketAddr,
     /// A listener with one backend may take the session, whatever address that backend has.
     pub(crate) is_only: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Answer {
+pub(crate) enum PrefaceResponse {
     /// The session has begun, at the address that was asked for. Or the claim is made.
     Connected,
     /// It has begun at the listener's one backend, which has another address.
@@ -30,71 +30,74 @@ pub(crate) enum Answer {
     Refused(String),
 }
 
-impl Destination {
+impl PrefaceDestination {
     /// No node. This is no canonical address, so no session has it.
-    pub(crate) const CLAIM: Destination = Destination {
+    pub(crate) const CLAIM: PrefaceDestination = PrefaceDestination {
         address: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0),
         is_only: false,
     };
 
-    pub(crate) const QUESTION: Destination = Destination {
+    pub(crate) const REPORT_QUERY: PrefaceDestination = PrefaceDestination {
         is_only: true,
-        ..Destination::CLAIM
+        ..PrefaceDestination::CLAIM
     };
 
     /// Splits the words of a preface into a destination, and the words before it.
-    pub(super) fn split_off(words: &str) -> Option<(&str, Destination)> {
+    pub(super) fn split_off(words: &str) -> Option<(&str, PrefaceDestination)> {
         let (words, address) = words.rsplit_once(' ')?;
         let (words, keyword) = words.rsplit_once(' ')?;
         let is_only = keyword.eq_ignore_ascii_case("only");
         let address = match address {
             "?" if keyword.eq_ignore_ascii_case("to") && words.contains(' ') => {
-                return Some((words, Destination::QUESTION));
+                return Some((words, PrefaceDestination::REPORT_QUERY));
             }
-            "-" if !is_only && words.contains(' ') => Destination::CLAIM.address,
+            "-" if !is_only && words.contains(' ') => PrefaceDestination::CLAIM.address,
             _ => canonical(address.parse().ok()?),
         };
-        (is_only || keyword.eq_ignore_ascii_case("to")).then_some((words, Destination { address, is_only }))
+        (is_only || keyword.eq_ignore_ascii_case("to"))
+            .then_some((words, PrefaceDestination { address, is_only }))
     }
 }
 
-impl fmt::Display for Destination {
+impl fmt::Display for PrefaceDestination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
-            Destination::CLAIM => f.write_str("TO -"),
-            Destination::QUESTION => f.write_str("TO ?"),
+            PrefaceDestination::CLAIM => f.write_str("TO -"),
+            PrefaceDestination::REPORT_QUERY => f.write_str("TO ?"),
             _ => write!(f, "{} {}", if self.is_only { "ONLY" } else { "TO" }, self.address),
         }
     }
 }
 
-impl Answer {
+impl PrefaceResponse {
     /// The longest line, with its end.
     pub(crate) const BYTES_MAX: usize = 1024;
     pub(crate) const START: &str = "FENCE ";
 
-    pub(crate) fn read(line: &[u8]) -> Option<Answer> {
+    pub(crate) fn read(line: &[u8]) -> Option<PrefaceResponse> {
         match str::from_utf8(line)
             .ok()?
-            .strip_prefix(Answer::START)?
+            .strip_prefix(PrefaceResponse::START)?
             .strip_suffix('\n')?
         {
-            "OK" => Some(Answer::Connected),
-            "ELSEWHERE" => Some(Answer::Elsewhere),
-            "OBSERVED" => Some(Answer::Observed),
-            words => Some(Answer::Refused(words.strip_prefix("REFUSED ")?.to_owned())),
+            "OK" => Some(PrefaceResponse::Connected),
+            "ELSEWHERE" => Some(PrefaceResponse::Elsewhere),
+            "OBSERVED" => Some(PrefaceResponse::Observed),
+            words => Some(PrefaceResponse::Refused(
+                words.strip_prefix("REFUSED ")?.to_owned(),
+            )),
         }
     }
 
     pub(crate) fn line(&self) -> String {
-        let mut line = Answer::START.to_owned();
+        let mut line = PrefaceResponse::START.to_owned();
         match self {
-            Answer::Connected => line += "OK",
-            Answer::Elsewhere => line += "ELSEWHERE",
-            Answer::Observed => line += "OBSERVED",
-            Answer::Refused(why) => line += &format!("REFUSED {why}").replace(char::is_control, " "),
+            PrefaceResponse::Connected => line += "OK",
+            PrefaceResponse::Elsewhere => line += "ELSEWHERE",
+            PrefaceResponse::Observed => line += "OBSERVED",
+            PrefaceResponse::Refused(why) => line += &format!("REFUSED {why}").replace(char::is_control, " "),
         }
-        line.truncate(line.floor_char_boundary(Answer::BYTES_MAX - 1));
+        line.truncate(line.floor_char_boundary(PrefaceResponse::BYTES_MAX - 1));
         line + "\n"
     }
 }

@@ -3,20 +3,20 @@
 
 use memchr::memmem;
 
-use super::sql::{Encoding, Syntax};
-use super::steps::{Item, Kind};
+use super::sql::{ClientEncoding, StringSyntax};
+use super::steps::{LexemeKind, SqlLexeme};
 use super::{mysql, postgres};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Dialect {
+pub(crate) enum SqlDialect {
     Postgres,
     Mysql,
 }
 
 /// One or more statements.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sql<'t> {
-    pub(crate) dialect: Dialect,
+pub(crate) struct SqlText<'t> {
+    pub(crate) dialect: SqlDialect,
     pub(crate) text: &'t [u8],
     /// Otherwise the text is only their start.
     pub(crate) is_whole: bool,
@@ -24,7 +24,7 @@ pub(crate) struct Sql<'t> {
 
 /// What a text does. Of several statements, the greatest counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Intent {
+pub(crate) enum SqlIntent {
     /// It is empty, or only ends something, as `COMMIT` does.
     Nothing,
     /// It only prepares later statements, as `BEGIN` and `SET` do.
@@ -36,40 +36,40 @@ pub(crate) enum Intent {
 
 /// The settings of a session that decide where a string ends.
 #[derive(Clone, Copy)]
-struct Settings {
-    syntax: Syntax,
+struct LexerSettings {
+    syntax: StringSyntax,
     has_ansi_quotes: bool,
 }
 
 /// A text, as a server with certain settings reads it.
-struct Reading {
+struct IntentScan {
     /// Of the statements that have come to their end.
-    intent: Intent,
+    intent: SqlIntent,
     /// The lexemes of a last statement that has no end, because the text stops in it.
-    unfinished: Option<Vec<Item>>,
+    unfinished: Option<Vec<SqlLexeme>>,
 }
 
-impl<'t> Sql<'t> {
+impl<'t> SqlText<'t> {
     /// The text at the start of these bytes of a PostgreSQL message.
-    pub(crate) fn of_postgres(bytes: &'t [u8]) -> Sql<'t> {
+    pub(crate) fn of_postgres(bytes: &'t [u8]) -> SqlText<'t> {
         let end = memchr::memchr(0, bytes);
-        Sql {
-            dialect: Dialect::Postgres,
+        SqlText {
+            dialect: SqlDialect::Postgres,
             text: &bytes[..end.unwrap_or(bytes.len())],
             is_whole: end.is_some(),
         }
     }
 
-    pub(crate) fn intent(self) -> Intent {
+    pub(crate) fn intent(self) -> SqlIntent {
         let usual = self.read(self.dialect.usual_settings());
         let intent = match usual.unfinished {
-            Some(items) => usual.intent.max(of_statement(&items)).max(Intent::Unknown),
+            Some(items) => usual.intent.max(of_statement(&items)).max(SqlIntent::Unknown),
             None => usual.intent,
         };
-        match intent < Intent::Unknown
+        match intent < SqlIntent::Unknown
             && (self.has_conditional_comment() || self.writes_with_other_settings())
         {
-            true => Intent::Unknown,
+            true => SqlIntent::Unknown,
             false => intent,
         }
     }
@@ -81,14 +81,14 @@ impl<'t> Sql<'t> {
             .find(|item| !item.is("("))?;
         let is_keyword =
             (2..=12).contains(&first.text.len()) && first.text.iter().all(u8::is_ascii_alphabetic);
-        (first.kind == Kind::Word && is_keyword)
+        (first.kind == LexemeKind::Word && is_keyword)
             .then(|| String::from_utf8_lossy(&first.text).to_ascii_uppercase())
     }
 
     /// The number of MySQL's `?`.
     pub(crate) fn parameters(self) -> usize {
         let all = self.lexemes(self.dialect.usual_settings());
-        all.filter(|item| item.kind == Kind::Parameter).count()
+        all.filter(|item| item.kind == LexemeKind::Parameter).count()
     }
 
     /// A session can change its settings at any time, and the server doesn't announce all of them. So each is tried.
@@ -97,7 +97,8 @@ impl<'t> Sql<'t> {
         let has = |sign| memchr::memchr(sign, self.text).is_some();
         // In some encodings, the second byte of a character can look like one of these two.
         let depends_on_settings = has(b'\\') || has(b'`') && !self.text.is_ascii();
-        depends_on_settings && Settings::all().any(|settings| self.read(settings).intent >= Intent::Unknown)
+        depends_on_settings
+            && LexerSettings::all().any(|settings| self.read(settings).intent >= SqlIntent::Unknown)
     }
 
     /// Whether it has a comment that only some servers run, as `/*!80000 … */` or MariaDB's `/*M! … */`.
@@ -107,47 +108,47 @@ impl<'t> Sql<'t> {
             let digits = &version[..version.iter().take_while(|byte| byte.is_ascii_digit()).count()];
             !digits.is_empty() && (digits.len() != MYSQL_5_7.len() || digits >= MYSQL_5_7)
         };
-        self.dialect == Dialect::Mysql
+        self.dialect == SqlDialect::Mysql
             && (memmem::find(self.text, b"/*M!").is_some()
                 || memmem::find_iter(self.text, b"/*!").any(is_for_some))
     }
 
-    fn read(self, settings: Settings) -> Reading {
+    fn read(self, settings: LexerSettings) -> IntentScan {
         let mut lexer = self.dialect.lexer(settings);
         let mut text = self.text.strip_suffix(b"\0").unwrap_or(self.text);
         let mut end: &[u8] = if self.is_whole { END } else { b"" };
-        let mut intent = Intent::Nothing;
+        let mut intent = SqlIntent::Nothing;
         let mut items = Vec::new();
         while let Some(item) = lexer(&mut text).or_else(|| lexer(&mut end)) {
             if item.is(";") {
                 intent = intent.max(of_statement(&items));
                 if self.is_whole && end.is_empty() {
-                    return Reading {
+                    return IntentScan {
                         intent,
                         unfinished: None,
                     };
                 }
                 items.clear();
-            } else if self.dialect == Dialect::Mysql && item.is("[") {
+            } else if self.dialect == SqlDialect::Mysql && item.is("[") {
                 // With MariaDB's `sql_mode=MSSQL`, it begins a name.
                 break;
             } else if items.is_empty() && item.is_any(&COMMON_WRITES) {
                 // These can be long, and the rest changes nothing.
-                return Reading {
-                    intent: Intent::Write,
+                return IntentScan {
+                    intent: SqlIntent::Write,
                     unfinished: None,
                 };
             } else {
                 items.push(item);
             }
         }
-        Reading {
+        IntentScan {
             intent,
             unfinished: Some(items),
         }
     }
 
-    fn lexemes(self, settings: Settings) -> impl Iterator<Item = Item> {
+    fn lexemes(self, settings: LexerSettings) -> impl Iterator<Item = SqlLexeme> {
         let mut lexer = self.dialect.lexer(settings);
         let mut text = self.text;
         let mut end = END;
@@ -156,86 +157,101 @@ impl<'t> Sql<'t> {
 }
 
 /// Takes bytes up to the end of its next lexeme.
-type Lexer = Box<dyn FnMut(&mut &[u8]) -> Option<Item>>;
+type BoxLexer = Box<dyn FnMut(&mut &[u8]) -> Option<SqlLexeme>>;
 
-impl Dialect {
-    fn usual_settings(self) -> Settings {
-        Settings {
-            syntax: Syntax {
-                has_escapes: self == Dialect::Mysql,
-                encoding: Encoding::Ascii,
+impl SqlDialect {
+    fn usual_settings(self) -> LexerSettings {
+        LexerSettings {
+            syntax: StringSyntax {
+                has_escapes: self == SqlDialect::Mysql,
+                encoding: ClientEncoding::Ascii,
             },
             has_ansi_quotes: false,
         }
     }
 
-    fn lexer(self, settings: Settings) -> Lexer {
+    fn lexer(self, settings: LexerSettings) -> BoxLexer {
         match self {
-            Dialect::Postgres => Box::new(postgres::lexer(settings.syntax)),
-            Dialect::Mysql => Box::new(mysql::lexer(settings.syntax, settings.has_ansi_quotes)),
+            SqlDialect::Postgres => Box::new(postgres::lexer(settings.syntax)),
+            SqlDialect::Mysql => Box::new(mysql::lexer(settings.syntax, settings.has_ansi_quotes)),
         }
     }
 }
 
-impl Settings {
-    fn all() -> impl Iterator<Item = Settings> {
-        let encodings = [Encoding::Ascii, Encoding::Pairs, Encoding::ShiftJis].into_iter();
+impl LexerSettings {
+    fn all() -> impl Iterator<Item = LexerSettings> {
+        let encodings = [
+            ClientEncoding::Ascii,
+            ClientEncoding::Pairs,
+            ClientEncoding::ShiftJis,
+        ]
+        .into_iter();
         // Without escapes, it doesn't matter whether double quotes hold a name.
         encodings.flat_map(|encoding| {
-            [(false, false), (true, false), (true, true)].map(|(has_escapes, has_ansi_quotes)| Settings {
-                syntax: Syntax {
-                    has_escapes,
-                    encoding,
-                },
-                has_ansi_quotes,
+            [(false, false), (true, false), (true, true)].map(|(has_escapes, has_ansi_quotes)| {
+                LexerSettings {
+                    syntax: StringSyntax {
+                        has_escapes,
+                        encoding,
+                    },
+                    has_ansi_quotes,
+                }
             })
         })
     }
 }
 
-fn of_statement(items: &[Item]) -> Intent {
+fn of_statement(items: &[SqlLexeme]) -> SqlIntent {
     let Some(start) = items.iter().position(|item| !item.is("(")) else {
-        return Intent::Nothing;
+        return SqlIntent::Nothing;
     };
     let items = &items[start..];
     let has = |words: &[&str]| items.iter().any(|item| item.is_any(words));
-    let harmless = |intent| if may_write(items) { Intent::Unknown } else { intent };
+    let harmless = |intent| {
+        if may_write(items) {
+            SqlIntent::Unknown
+        } else {
+            intent
+        }
+    };
     match &items[0].text[..] {
-        _ if items[0].kind != Kind::Word => Intent::Write,
-        b"commit" | b"rollback" if has(&["prepared"]) => Intent::Write,
-        b"begin" if has(&["atomic"]) => Intent::Write,
-        b"set" if sets_more_than_the_session(items) => Intent::Write,
+        _ if items[0].kind != LexemeKind::Word => SqlIntent::Write,
+        b"commit" | b"rollback" if has(&["prepared"]) => SqlIntent::Write,
+        b"begin" if has(&["atomic"]) => SqlIntent::Write,
+        b"set" if sets_more_than_the_session(items) => SqlIntent::Write,
         b"reset" | b"start" if items.get(1).is_some_and(|next| next.is_any(&OF_THE_SERVER)) => {
-            Intent::Unknown
+            SqlIntent::Unknown
         }
         b"commit" | b"end" | b"rollback" | b"abort" | b"release" | b"deallocate" | b"discard" | b"close"
-        | b"reset" | b"unlock" | b"unlisten" => Intent::Nothing,
-        b"savepoint" | b"lock" | b"prepare" => Intent::Setup,
-        b"begin" | b"start" | b"set" | b"use" => harmless(Intent::Setup),
-        b"show" | b"describe" | b"desc" | b"fetch" | b"listen" => harmless(Intent::Read),
-        b"copy" if copies_out(items) => Intent::Read,
+        | b"reset" | b"unlock" | b"unlisten" => SqlIntent::Nothing,
+        b"savepoint" | b"lock" | b"prepare" => SqlIntent::Setup,
+        b"begin" | b"start" | b"set" | b"use" => harmless(SqlIntent::Setup),
+        b"show" | b"describe" | b"desc" | b"fetch" | b"listen" => harmless(SqlIntent::Read),
+        b"copy" if copies_out(items) => SqlIntent::Read,
         // It runs its statement.
-        b"explain" if has(&["analyze", "analyse"]) && has(&["execute", "create", "refresh"]) => Intent::Write,
-        b"select" | b"values" | b"table" | b"with" | b"explain" | b"declare" if !may_write(items) => {
-            Intent::Read
+        b"explain" if has(&["analyze", "analyse"]) && has(&["execute", "create", "refresh"]) => {
+            SqlIntent::Write
         }
-        _ => Intent::Write,
+        b"select" | b"values" | b"table" | b"with" | b"explain" | b"declare" if !may_write(items) => {
+            SqlIntent::Read
+        }
+        _ => SqlIntent::Write,
     }
 }
 
 /// Whether a `SET` changes the server or an account, or runs another statement.
-fn sets_more_than_the_session(items: &[Item]) -> bool {
-    let outer: Vec<&Item> = with_depths(items)
+fn sets_more_than_the_session(items: &[SqlLexeme]) -> bool {
+    let outer: Vec<&SqlLexeme> = with_depths(items)
         .filter_map(|(depth, item)| (depth == 0).then_some(item))
         .collect();
     outer[1..].split(|item| item.is(",")).any(|assignment| {
         let target = assignment.iter().find(|item| !item.is("@"));
-        target.is_some_and(|word| word.is_any(&mysql::REACH_FURTHER))
+        target.is_some_and(|word| word.is_any(&mysql::NON_SESSION_TARGETS))
     })
 }
 
 /// Whether a `COPY` only sends a table, or the result of a harmless query, to the client.
-fn copies_out(items: &[Item]) -> bool {
+fn copies_out(items: &[SqlLexeme]) -> bool {
     let mut outer = with_depths(items).enumerate();
     let Some((to, _)) = outer.find(|(_, (depth, item))| *depth == 0 && item.is("to")) else {
         return false;
@@ -245,7 +261,7 @@ fn copies_out(items: &[Item]) -> bool {
 }
 
 /// Each lexeme with the number of brackets around it.
-fn with_depths(items: &[Item]) -> impl Iterator<Item = (usize, &Item)> {
+fn with_depths(items: &[SqlLexeme]) -> impl Iterator<Item = (usize, &SqlLexeme)> {
     items.iter().scan(0_usize, |depth, item| {
         *depth += usize::from(item.is("("));
         let own = *depth;
@@ -255,7 +271,7 @@ fn with_depths(items: &[Item]) -> impl Iterator<Item = (usize, &Item)> {
 }
 
 /// Whether a query has a part that writes, or calls a function that isn't known to be harmless.
-fn may_write(items: &[Item]) -> bool {
+fn may_write(items: &[SqlLexeme]) -> bool {
     (1..=items.len()).any(|len| match &items[..len] {
         [.., before, word] if word.is_any(&["into", "update", "delete"]) => !before.is_any(&["for", "key"]),
         [.., dot, name] if dot.is(".") && name.is("nextval") => true,
@@ -270,21 +286,25 @@ fn may_write(items: &[Item]) -> bool {
 }
 
 /// A server takes `1.5INTO` and MySQL's `\NINTO` for two lexemes, but the lexers don't.
-fn is_joined_into(item: &Item) -> bool {
+fn is_joined_into(item: &SqlLexeme) -> bool {
     let has_value = item.is("ninto") || item.text.first().is_some_and(u8::is_ascii_digit);
-    matches!(item.kind, Kind::Word | Kind::Number)
+    matches!(item.kind, LexemeKind::Word | LexemeKind::Number)
         && has_value
         && item.text.to_ascii_lowercase().ends_with(b"into")
 }
 
 /// `name` stands before a bracket.
-fn is_unknown_function(name: &Item) -> bool {
+fn is_unknown_function(name: &SqlLexeme) -> bool {
     let begins = |start: &&str| name.text.starts_with(start.as_bytes());
     match name.kind {
-        Kind::Word if begins(&"pg_") => PG_WRITES.iter().any(begins),
-        Kind::Word => !BEFORE_BRACKET.split(' ').any(|known| name.is(known)),
-        Kind::Name | Kind::Text | Kind::Odd => true,
-        Kind::Sign | Kind::Number | Kind::Parameter | Kind::Variable | Kind::LongText => false,
+        LexemeKind::Word if begins(&"pg_") => PG_WRITES.iter().any(begins),
+        LexemeKind::Word => !BEFORE_BRACKET.split(' ').any(|known| name.is(known)),
+        LexemeKind::Name | LexemeKind::Text | LexemeKind::Odd => true,
+        LexemeKind::Sign
+        | LexemeKind::Number
+        | LexemeKind::Parameter
+        | LexemeKind::Variable
+        | LexemeKind::LongText => false,
     }
 }
 

@@ -23,7 +23,10 @@ pub mod resp;
 pub mod sql;
 pub(crate) mod steps;
 
+#[doc(hidden)]
+pub use crate::released::names::wire::*;
+
 /// What is wrong with the bytes of a connection. More bytes would not help.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Malformed(pub &'static str);
+pub struct MalformedError(pub &'static str);

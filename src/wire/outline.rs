@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 
 use super::sql::is_space;
-use super::steps::{Item, Kind};
+use super::steps::{LexemeKind, SqlLexeme};
 
 /// The start of a text with `?` for each literal. `next` is a lexer that takes bytes up to the end of its next lexeme.
-pub(super) fn outline(sql: &[u8], mut next: impl FnMut(&mut &[u8]) -> Option<Item>) -> String {
+pub(super) fn outline(sql: &[u8], mut next: impl FnMut(&mut &[u8]) -> Option<SqlLexeme>) -> String {
     // Behind a backslash, the session's settings decide where a string ends.
     let len = memchr::memchr(b'\\', sql).unwrap_or(sql.len());
     let text = [&sql[..len], b"\n;"].concat();
@@ -22,11 +22,11 @@ pub(super) fn outline(sql: &[u8], mut next: impl FnMut(&mut &[u8]) -> Option<Ite
             .into_iter()
             .chain(taken.first())
             .any(|byte| is_space(*byte))
-            || item.kind == Kind::Word && taken.len() > item.text.len();
+            || item.kind == LexemeKind::Word && taken.len() > item.text.len();
         let part = lexeme(&item, taken);
         // A word right behind a string is the rest of a value whose quote was not escaped.
         if shown.len() + part.len() >= SHOWN_MAX
-            || !is_apart && item.kind == Kind::Word && shown.ends_with('?')
+            || !is_apart && item.kind == LexemeKind::Word && shown.ends_with('?')
         {
             break;
         }
@@ -40,21 +40,26 @@ pub(super) fn outline(sql: &[u8], mut next: impl FnMut(&mut &[u8]) -> Option<Ite
 }
 
 /// `taken` are the bytes from the end of the lexeme before to the end of this one.
-fn lexeme(item: &Item, taken: &[u8]) -> String {
+fn lexeme(item: &SqlLexeme, taken: &[u8]) -> String {
     let text = item.text.escape_ascii();
     match item.kind {
         // In MySQL, `0x1f` and `1e9` are words.
-        Kind::Word if !item.text.first().is_some_and(u8::is_ascii_digit) => taken
+        LexemeKind::Word if !item.text.first().is_some_and(u8::is_ascii_digit) => taken
             [taken.len().saturating_sub(item.text.len())..]
             .escape_ascii()
             .to_string(),
-        Kind::Name => format!("\"{text}\""),
-        Kind::Text if taken.ends_with(b"`") => format!("`{text}`"),
-        Kind::Variable => format!("@{text}"),
-        Kind::Sign if taken.ends_with(b"@@") => "@@".into(),
-        Kind::Sign => text.to_string(),
-        Kind::Parameter if !item.text.is_empty() => format!("${text}"),
-        Kind::Word | Kind::Text | Kind::LongText | Kind::Number | Kind::Parameter | Kind::Odd => "?".into(),
+        LexemeKind::Name => format!("\"{text}\""),
+        LexemeKind::Text if taken.ends_with(b"`") => format!("`{text}`"),
+        LexemeKind::Variable => format!("@{text}"),
+        LexemeKind::Sign if taken.ends_with(b"@@") => "@@".into(),
+        LexemeKind::Sign => text.to_string(),
+        LexemeKind::Parameter if !item.text.is_empty() => format!("${text}"),
+        LexemeKind::Word
+        | LexemeKind::Text
+        | LexemeKind::LongText
+        | LexemeKind::Number
+        | LexemeKind::Parameter
+        | LexemeKind::Odd => "?".into(),
     }
 }
 

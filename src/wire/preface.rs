@@ -6,9 +6,11 @@
 //! control character can't be named here. The line may also end with `\r\n`. Bytes that begin in another way
 //! are no preface.
 
-pub use super::Malformed;
-use super::destination::Destination;
-use crate::base::Labels;
+pub use super::MalformedError;
+use super::destination::PrefaceDestination;
+use crate::base::TokenLabels;
+#[doc(hidden)]
+pub use crate::released::names::wire::preface::*;
 
 /// What the line begins with.
 const WORD: &[u8; 6] = b"FENCE ";
@@ -24,7 +26,7 @@ pub struct Preface<'a> {
 
 /// What a connection begins with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Begins<'a> {
+pub enum PrefaceStatus<'a> {
     /// A preface, and its length in bytes.
     With(Preface<'a>, usize),
     /// Perhaps a preface: more bytes are needed.
@@ -36,9 +38,9 @@ pub enum Begins<'a> {
 /// Reads the preface that `bytes` begin with. A line of more than `max` bytes is malformed.
 ///
 /// # Errors
-/// [`Malformed`] for bytes that begin as a preface and can't become one.
-pub fn parse(bytes: &[u8], max: usize) -> Result<Begins<'_>, Malformed> {
-    match parse_with_rest(bytes, max)? {
+/// [`MalformedError`] for bytes that begin as a preface and can't become one.
+pub fn parse(bytes: &[u8], max: usize) -> Result<PrefaceStatus<'_>, MalformedError> {
+    match parse_with_extras(bytes, max)? {
         // The caller would ignore it.
         (_, rest) if rest.destination.is_some() => Err(WRONG),
         (begins, _) => Ok(begins),
@@ -47,47 +49,50 @@ pub fn parse(bytes: &[u8], max: usize) -> Result<Begins<'_>, Malformed> {
 
 /// What a line says behind its token.
 #[derive(Default)]
-pub(crate) struct Rest {
-    pub(crate) labels: Labels,
-    pub(crate) destination: Option<Destination>,
+pub(crate) struct PrefaceExtras {
+    pub(crate) labels: TokenLabels,
+    pub(crate) destination: Option<PrefaceDestination>,
 }
 
 /// [`parse`], and what the line says behind its token.
-pub(crate) fn parse_with_rest(bytes: &[u8], max: usize) -> Result<(Begins<'_>, Rest), Malformed> {
+pub(crate) fn parse_with_extras(
+    bytes: &[u8],
+    max: usize,
+) -> Result<(PrefaceStatus<'_>, PrefaceExtras), MalformedError> {
     if bytes.iter().zip(WORD).any(|(came, wanted)| came != wanted) {
-        return Ok((Begins::Otherwise, Rest::default()));
+        return Ok((PrefaceStatus::Otherwise, PrefaceExtras::default()));
     }
     let window = &bytes[..bytes.len().min(max)];
     let Some(end) = memchr::memchr(b'\n', window) else {
         return match bytes.len() < max {
-            true => Ok((Begins::Unclear, Rest::default())),
-            false => Err(Malformed("the preface is longer than max_header_bytes")),
+            true => Ok((PrefaceStatus::Unclear, PrefaceExtras::default())),
+            false => Err(MalformedError("the preface is longer than max_header_bytes")),
         };
     };
     let words = window.get(WORD.len()..end).ok_or(WRONG)?;
     let words = words.strip_suffix(b"\r").unwrap_or(words);
-    let words = std::str::from_utf8(words).map_err(|_| Malformed("the preface is not UTF-8"))?;
+    let words = std::str::from_utf8(words).map_err(|_| MalformedError("the preface is not UTF-8"))?;
     let is_word = |text: &str| !text.is_empty() && !text.contains(char::is_control);
-    let (before, destination) = Destination::split_off(words).unzip();
+    let (before, destination) = PrefaceDestination::split_off(words).unzip();
     let mut words = before.unwrap_or(words).split(' ');
     if !words.clone().all(is_word) {
         return Err(WRONG);
     }
     let (resource, token) = (words.next().ok_or(WRONG)?, words.next());
-    let labels = Labels::read(words.map(str::as_bytes)).ok_or(WRONG)?;
+    let labels = TokenLabels::read(words.map(str::as_bytes)).ok_or(WRONG)?;
     Ok((
-        Begins::With(Preface { resource, token }, end + 1),
-        Rest { labels, destination },
+        PrefaceStatus::With(Preface { resource, token }, end + 1),
+        PrefaceExtras { labels, destination },
     ))
 }
 
-const WRONG: Malformed = Malformed(
+const WRONG: MalformedError = MalformedError(
     "the preface is not FENCE, a resource and a token with one space between them; only LOCK, TOKENS and HOLDER may follow, each once with its value, and then TO with IP:PORT",
 );
 
 #[cfg(test)]
 mod tests {
-    use super::{Begins, Preface, parse};
+    use super::{Preface, PrefaceStatus, parse};
 
     #[test]
     fn a_line_is_read_whole_at_every_split() {
@@ -101,11 +106,18 @@ mod tests {
         ] {
             let long = [text.as_bytes(), b"FENCE x 1\n"].concat();
             for cut in 0..text.len() {
-                assert_eq!(parse(&long[..cut], 64), Ok(Begins::Unclear), "{text} {cut}");
+                assert_eq!(
+                    parse(&long[..cut], 64),
+                    Ok(PrefaceStatus::Unclear),
+                    "{text} {cut}"
+                );
             }
             for cut in text.len()..=long.len() {
                 let preface = Preface { resource, token };
-                assert_eq!(parse(&long[..cut], 64), Ok(Begins::With(preface, text.len())));
+                assert_eq!(
+                    parse(&long[..cut], 64),
+                    Ok(PrefaceStatus::With(preface, text.len()))
+                );
             }
         }
     }
@@ -120,7 +132,7 @@ mod tests {
             "FENCE\n",
             "FENCE\ta 1\n",
         ] {
-            assert_eq!(parse(text.as_bytes(), 64), Ok(Begins::Otherwise), "{text}");
+            assert_eq!(parse(text.as_bytes(), 64), Ok(PrefaceStatus::Otherwise), "{text}");
         }
     }
 

@@ -8,7 +8,9 @@
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
-pub use super::Malformed;
+pub use super::MalformedError;
+#[doc(hidden)]
+pub use crate::released::names::wire::proxy::*;
 
 /// The start of version 2.
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
@@ -28,7 +30,7 @@ pub const CRC32C: u8 = 0x03;
 
 /// Both ends of a connection, as the sender names them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Addresses {
+pub struct ProxyAddresses {
     /// The client.
     pub source: SocketAddr,
     /// The address that the client connected to.
@@ -37,20 +39,20 @@ pub struct Addresses {
 
 /// A header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Header<'a> {
+pub struct ProxyHeader<'a> {
     /// `None` if the sender connects on its own behalf, or names no TCP addresses.
-    pub addresses: Option<Addresses>,
+    pub addresses: Option<ProxyAddresses>,
     /// Whole TLVs, one after the other.
     tlvs: &'a [u8],
 }
 
-impl<'a> Header<'a> {
+impl<'a> ProxyHeader<'a> {
     /// Reads the header that `bytes` begin with, and says how long it is; `None` if the header is not whole
     /// yet. A header of more than `max` bytes is malformed.
     ///
     /// # Errors
-    /// [`Malformed`] for bytes that can't become a header.
-    pub fn parse(bytes: &'a [u8], max: usize) -> Result<Option<(Header<'a>, usize)>, Malformed> {
+    /// [`MalformedError`] for bytes that can't become a header.
+    pub fn parse(bytes: &'a [u8], max: usize) -> Result<Option<(ProxyHeader<'a>, usize)>, MalformedError> {
         let parsed = match bytes.first() {
             None => return Ok(None),
             Some(b'\r') => binary(bytes, max)?,
@@ -76,20 +78,20 @@ impl<'a> Header<'a> {
     /// The value of the TLV of this kind; `None` if the header has no such TLV.
     ///
     /// # Errors
-    /// [`Malformed`] if the header has two of them.
-    pub fn tlv(&self, kind: u8) -> Result<Option<&'a [u8]>, Malformed> {
+    /// [`MalformedError`] if the header has two of them.
+    pub fn tlv(&self, kind: u8) -> Result<Option<&'a [u8]>, MalformedError> {
         let mut found = self.tlvs().filter(|(other, _)| *other == kind);
         let first = found.next();
         match found.next() {
             None => Ok(first.map(|(_, value)| value)),
-            Some(_) => Err(Malformed("a TLV that the rule reads is there twice")),
+            Some(_) => Err(MalformedError("a TLV that the rule reads is there twice")),
         }
     }
 }
 
-const TOO_LONG: Malformed = Malformed("the header is longer than max_header_bytes");
+const TOO_LONG: MalformedError = MalformedError("the header is longer than max_header_bytes");
 
-/// How many more bytes surely belong to a header of which [`Header::parse`] has said that it is not whole. A
+/// How many more bytes surely belong to a header of which [`ProxyHeader::parse`] has said that it is not whole. A
 /// caller that reads no more than these never takes bytes that follow the header.
 #[must_use]
 pub fn wanted(bytes: &[u8]) -> usize {
@@ -102,25 +104,26 @@ pub fn wanted(bytes: &[u8]) -> usize {
     least.saturating_sub(bytes.len()).max(1)
 }
 
-type Parsed<'a> = Result<Option<(Header<'a>, usize)>, Malformed>;
+type ParsedProxyHeader<'a> = Result<Option<(ProxyHeader<'a>, usize)>, MalformedError>;
 
-fn binary(bytes: &[u8], max: usize) -> Parsed<'_> {
+fn binary(bytes: &[u8], max: usize) -> ParsedProxyHeader<'_> {
     if !starts_alike(bytes, SIGNATURE) {
-        return Err(Malformed("this is not a PROXY header"));
+        return Err(MalformedError("this is not a PROXY header"));
     }
     // Each byte is checked by itself, so that a wrong one is refused before the next has come.
     let Some(command) = bytes.get(12) else {
         return Ok(None);
     };
     if !matches!(command, 0x20 | 0x21) {
-        return Err(Malformed(
+        return Err(MalformedError(
             "a PROXY header must have version 2, and the command LOCAL or PROXY",
         ));
     }
     let Some(family) = bytes.get(13).copied() else {
         return Ok(None);
     };
-    let block = address_bytes(family).ok_or(Malformed("a PROXY header's family or protocol is reserved"))?;
+    let block =
+        address_bytes(family).ok_or(MalformedError("a PROXY header's family or protocol is reserved"))?;
     let Some(length) = bytes.get(14..FIXED) else {
         return Ok(None);
     };
@@ -129,7 +132,7 @@ fn binary(bytes: &[u8], max: usize) -> Parsed<'_> {
         return Err(TOO_LONG);
     }
     if len < FIXED + block {
-        return Err(Malformed("a PROXY header is too short for its addresses"));
+        return Err(MalformedError("a PROXY header is too short for its addresses"));
     }
     let Some(whole) = bytes.get(..len) else {
         return Ok(None);
@@ -138,7 +141,7 @@ fn binary(bytes: &[u8], max: usize) -> Parsed<'_> {
     check_tlvs(whole, tlvs)?;
     let is_local = *command == 0x20;
     let addresses = read_addresses(family, addresses).filter(|_| !is_local);
-    Ok(Some((Header { addresses, tlvs }, len)))
+    Ok(Some((ProxyHeader { addresses, tlvs }, len)))
 }
 
 /// How many bytes the addresses of a family and protocol have; `None` for a reserved one.
@@ -153,7 +156,7 @@ fn address_bytes(family: u8) -> Option<usize> {
 }
 
 /// The addresses of a TCP connection. Datagrams and Unix sockets have none that mean anything here.
-fn read_addresses(family: u8, block: &[u8]) -> Option<Addresses> {
+fn read_addresses(family: u8, block: &[u8]) -> Option<ProxyAddresses> {
     let size = match family {
         0x11 => 4,
         0x21 => 16,
@@ -164,19 +167,19 @@ fn read_addresses(family: u8, block: &[u8]) -> Option<Addresses> {
         bytes => Some(IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?)),
     };
     let port = |at: usize| Some(u16::from_be_bytes(block.get(at..at + 2)?.try_into().ok()?));
-    Some(Addresses {
+    Some(ProxyAddresses {
         source: SocketAddr::new(ip(0)?, port(2 * size)?),
         destination: SocketAddr::new(ip(size)?, port(2 * size + 2)?),
     })
 }
 
 /// Checks that the TLVs fill the header exactly, and that a checksum is right.
-fn check_tlvs(whole: &[u8], tlvs: &[u8]) -> Result<(), Malformed> {
+fn check_tlvs(whole: &[u8], tlvs: &[u8]) -> Result<(), MalformedError> {
     let mut left = tlvs;
     let mut sums = 0;
     while !left.is_empty() {
         let (kind, value, rest) =
-            split_tlv(left).ok_or(Malformed("a TLV runs past the end of its header"))?;
+            split_tlv(left).ok_or(MalformedError("a TLV runs past the end of its header"))?;
         if kind == CRC32C {
             sums += 1;
             check_sum(whole, whole.len() - rest.len() - value.len(), value)?;
@@ -185,19 +188,19 @@ fn check_tlvs(whole: &[u8], tlvs: &[u8]) -> Result<(), Malformed> {
     }
     match sums {
         0 | 1 => Ok(()),
-        _ => Err(Malformed("a PROXY header has two checksums")),
+        _ => Err(MalformedError("a PROXY header has two checksums")),
     }
 }
 
-fn check_sum(whole: &[u8], at: usize, value: &[u8]) -> Result<(), Malformed> {
+fn check_sum(whole: &[u8], at: usize, value: &[u8]) -> Result<(), MalformedError> {
     let wanted = <[u8; 4]>::try_from(value)
-        .map_err(|_| Malformed("a PROXY header's checksum must have four bytes"))?;
+        .map_err(|_| MalformedError("a PROXY header's checksum must have four bytes"))?;
     let found = [&whole[..at], &[0; 4], &whole[at + 4..]]
         .into_iter()
         .fold(0, crc32c::crc32c_append);
     match found == u32::from_be_bytes(wanted) {
         true => Ok(()),
-        false => Err(Malformed("a PROXY header's checksum is wrong")),
+        false => Err(MalformedError("a PROXY header's checksum is wrong")),
     }
 }
 
@@ -212,19 +215,19 @@ fn split_tlv(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
 
 // ---- version 1
 
-fn line(bytes: &[u8]) -> Parsed<'_> {
+fn line(bytes: &[u8]) -> ParsedProxyHeader<'_> {
     if !starts_alike(bytes, WORD) {
-        return Err(Malformed("this is not a PROXY header"));
+        return Err(MalformedError("this is not a PROXY header"));
     }
     let window = &bytes[..bytes.len().min(LINE_MAX)];
     let Some(end) = memchr::memchr(b'\n', window) else {
         return match bytes.len() < LINE_MAX {
             true => Ok(None),
-            false => Err(Malformed("a PROXY line is longer than 107 bytes")),
+            false => Err(MalformedError("a PROXY line is longer than 107 bytes")),
         };
     };
-    const WRONG: Malformed =
-        Malformed("a PROXY line must have TCP4 or TCP6 with valid addresses, or UNKNOWN");
+    const WRONG: MalformedError =
+        MalformedError("a PROXY line must have TCP4 or TCP6 with valid addresses, or UNKNOWN");
     let text = window[..end].strip_suffix(b"\r").ok_or(WRONG)?;
     let text = std::str::from_utf8(text).map_err(|_| WRONG)?;
     let addresses = match text.split(' ').collect::<Vec<_>>()[1..] {
@@ -233,7 +236,7 @@ fn line(bytes: &[u8]) -> Parsed<'_> {
                 let ip: IpAddr = ip.parse().ok()?;
                 (ip.is_ipv4() == (family == "TCP4")).then_some(SocketAddr::new(ip, port(at)?))
             };
-            Some(Addresses {
+            Some(ProxyAddresses {
                 source: address(source, from).ok_or(WRONG)?,
                 destination: address(destination, to).ok_or(WRONG)?,
             })
@@ -242,7 +245,7 @@ fn line(bytes: &[u8]) -> Parsed<'_> {
         ["UNKNOWN", ..] => None,
         _ => return Err(WRONG),
     };
-    Ok(Some((Header { addresses, tlvs: &[] }, end + 1)))
+    Ok(Some((ProxyHeader { addresses, tlvs: &[] }, end + 1)))
 }
 
 /// A port in digits, without leading zeros. The standard library alone would also take a plus sign.
@@ -260,9 +263,9 @@ fn starts_alike(bytes: &[u8], wanted: &[u8]) -> bool {
 
 /// Appends a header of version 2 without TLVs. If only one of the addresses is of IPv6, the other one is
 /// written as IPv6 too.
-pub fn write(out: &mut Vec<u8>, addresses: Addresses) {
+pub fn write(out: &mut Vec<u8>, addresses: ProxyAddresses) {
     out.extend_from_slice(SIGNATURE);
-    let Addresses { source, destination } = addresses;
+    let ProxyAddresses { source, destination } = addresses;
     match (source.ip(), destination.ip()) {
         (IpAddr::V4(from), IpAddr::V4(to)) => {
             out.extend_from_slice(&[0x21, 0x11, 0, 12]);

@@ -8,7 +8,7 @@ use crate::base::Reason;
 use crate::base::reason::{INTERRUPTED, WENT_BACK};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Refusal {
+pub(crate) struct GateRefusal {
     /// `None` if this version doesn't know it.
     pub(crate) reason: Option<Reason>,
     /// The reason and the detail, as the gate has written them.
@@ -30,11 +30,11 @@ pub(crate) enum RefusalKind {
     Final,
 }
 
-impl Refusal {
+impl GateRefusal {
     /// Reads `REASON: DETAIL`. Redis has a space in place of each `-` of the reason.
-    pub(crate) fn read(text: &str) -> Refusal {
+    pub(crate) fn read(text: &str) -> GateRefusal {
         let spelled = text.replace(' ', "-");
-        Refusal {
+        GateRefusal {
             reason: REASONS
                 .into_iter()
                 .find(|reason| spelled.starts_with(reason.as_str())),
@@ -43,25 +43,25 @@ impl Refusal {
     }
 
     /// For HTTP, which has a field for the reason.
-    pub(crate) fn new(reason: &str, detail: &str) -> Refusal {
-        Refusal::read(&format!("{reason}: {detail}"))
+    pub(crate) fn new(reason: &str, detail: &str) -> GateRefusal {
+        GateRefusal::read(&format!("{reason}: {detail}"))
     }
 
     /// The refusal in an error of PostgreSQL or MySQL. `None` if the error is the server's own.
-    pub(crate) fn in_sql_error(message: &str) -> Option<Refusal> {
+    pub(crate) fn in_sql_error(message: &str) -> Option<GateRefusal> {
         // In place of MySQL's greeting, the library takes the SQLSTATE for a part of the message.
         let after_state = message.strip_prefix('#').and_then(|rest| rest.get(5..));
         after_state
             .unwrap_or(message)
             .strip_prefix("fencegate: ")
-            .map(Refusal::read)
+            .map(GateRefusal::read)
     }
 
     /// Puts the cause first, if a database's session has ended for one and has lost answers too.
-    pub(crate) fn cause_first(&self) -> Refusal {
+    pub(crate) fn cause_first(&self) -> GateRefusal {
         match self.text.split_once("; the session ended with ") {
             Some((lost, cause)) if self.reason == Some(Reason::UpstreamFailed) => {
-                Refusal::read(&format!("{cause}; {lost}"))
+                GateRefusal::read(&format!("{cause}; {lost}"))
             }
             Some(_) | None => self.clone(),
         }
@@ -127,7 +127,7 @@ impl Refusal {
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for GateRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }

@@ -1,19 +1,19 @@
 //! What a gate tells `hold` and `verify` about their protection. The texts are the same in every protocol.
 //!
-//! A client that says who holds its lock learns [`Fencing`] with its ordinary answers. A *question* names a write, and
+//! A client that says who holds its lock learns [`FencingStatus`] with its ordinary answers. A *question* names a write, and
 //! gets a report (`report.rs`). It has no token, so it raises nothing, not even at a gate that doesn't know questions.
 //!
-//! | | [`Fencing`] | question | report |
+//! | | [`FencingStatus`] | question | report |
 //! | --- | --- | --- | --- |
 //! | HTTP | a field of each answer | `HEAD`, with a field that names the method | a field |
 //! | Redis | a push, after `FENCE REPORT ON` | `FENCE REPORT WRITE command key`, `FENCE REPORT PROOF` | the reply |
 //! | PostgreSQL | a parameter at the login | a startup option | the login's error |
-//! | MySQL | the end of the login's OK | a connection attribute, and `mysql/question.rs` | the login's error |
+//! | MySQL | the end of the login's OK | a connection attribute, and `mysql/report_query.rs` | the login's error |
 //! | TCP | the answer to `TO` | `FENCE resource - TO ?` | the answer |
 
 /// Whether a fence would stop a stale holder's write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Fencing {
+pub(crate) enum FencingStatus {
     /// It would, or the request is no write.
     Ok,
     /// Its rule has `action: pass`, so it needs none. It shows nothing about other requests.
@@ -24,24 +24,24 @@ pub(crate) enum Fencing {
     Unread,
 }
 
-impl Fencing {
+impl FencingStatus {
     pub(crate) fn word(self) -> &'static str {
         match self {
-            Fencing::Ok => "ok",
-            Fencing::Exempt => "exempt",
-            Fencing::Unmatched => "unmatched",
-            Fencing::Observed => "observed",
-            Fencing::Unread => "unread",
+            FencingStatus::Ok => "ok",
+            FencingStatus::Exempt => "exempt",
+            FencingStatus::Unmatched => "unmatched",
+            FencingStatus::Observed => "observed",
+            FencingStatus::Unread => "unread",
         }
     }
 
-    pub(crate) fn named(word: &[u8]) -> Option<Fencing> {
+    pub(crate) fn named(word: &[u8]) -> Option<FencingStatus> {
         let all = [
-            Fencing::Ok,
-            Fencing::Exempt,
-            Fencing::Unmatched,
-            Fencing::Observed,
-            Fencing::Unread,
+            FencingStatus::Ok,
+            FencingStatus::Exempt,
+            FencingStatus::Unmatched,
+            FencingStatus::Observed,
+            FencingStatus::Unread,
         ];
         all.into_iter().find(|known| known.word().as_bytes() == word)
     }
@@ -49,10 +49,10 @@ impl Fencing {
     /// Why the write passes without a fence, and the cure.
     pub(crate) fn gap(self) -> Option<&'static str> {
         match self {
-            Fencing::Ok | Fencing::Exempt => None,
-            Fencing::Unmatched => Some("no rule matches it; correct the rule's match, or add a rule"),
-            Fencing::Observed => Some("its rule has mode: observe; remove that key"),
-            Fencing::Unread => {
+            FencingStatus::Ok | FencingStatus::Exempt => None,
+            FencingStatus::Unmatched => Some("no rule matches it; correct the rule's match, or add a rule"),
+            FencingStatus::Observed => Some("its rule has mode: observe; remove that key"),
+            FencingStatus::Unread => {
                 Some("its rule reads the token in another place; correct the rule's token, or give --header")
             }
         }
@@ -62,25 +62,29 @@ impl Fencing {
 /// Whether the rules take a request over HTTP for a write. A refusal says it if the gate has read the head. An answer
 /// of the store says it only if the method suggests the opposite.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Access {
+pub(crate) enum RequestAccess {
     Read,
     Write,
 }
 
-impl Access {
-    pub(crate) fn of(is_write: bool) -> Access {
-        if is_write { Access::Write } else { Access::Read }
+impl RequestAccess {
+    pub(crate) fn of(is_write: bool) -> RequestAccess {
+        if is_write {
+            RequestAccess::Write
+        } else {
+            RequestAccess::Read
+        }
     }
 
     pub(crate) fn word(self) -> &'static str {
         match self {
-            Access::Read => "read",
-            Access::Write => "write",
+            RequestAccess::Read => "read",
+            RequestAccess::Write => "write",
         }
     }
 
-    pub(crate) fn named(word: &str) -> Option<Access> {
-        [Access::Read, Access::Write]
+    pub(crate) fn named(word: &str) -> Option<RequestAccess> {
+        [RequestAccess::Read, RequestAccess::Write]
             .into_iter()
             .find(|known| known.word() == word)
     }
@@ -109,5 +113,5 @@ pub(crate) const QUESTION_ATTRIBUTE: &str = "fencing_question";
 pub(crate) const WRITE: &str = "write:";
 /// Their value for the question whether the gate can end this session.
 pub(crate) const PROOF: &str = "proof";
-/// The value with which a login of MySQL asks for [`Fencing`].
+/// The value with which a login of MySQL asks for [`FencingStatus`].
 pub(crate) const FENCING: &str = "fencing";

@@ -3,15 +3,18 @@
 
 use std::sync::Arc;
 
+#[doc(hidden)]
+pub use crate::released::names::wire::sql::*;
+
 /// The names that belong to the gate: all that begin with `fencegate.`, and some others. Letter case doesn't
 /// matter.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Names(Arc<[String]>);
+pub struct ReservedNames(Arc<[String]>);
 
-impl Names {
+impl ReservedNames {
     /// The names that begin with `fencegate.`, and these.
-    pub fn new<'a>(others: impl IntoIterator<Item = &'a str>) -> Names {
-        Names(others.into_iter().map(str::to_owned).collect())
+    pub fn new<'a>(others: impl IntoIterator<Item = &'a str>) -> ReservedNames {
+        ReservedNames(others.into_iter().map(str::to_owned).collect())
     }
 
     /// Whether this is one of the names.
@@ -39,15 +42,15 @@ impl Names {
 
 /// How the server finds the end of a string.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Syntax {
+pub(crate) struct StringSyntax {
     /// In a plain string, a backslash takes the next byte with it.
     pub has_escapes: bool,
-    pub encoding: Encoding,
+    pub encoding: ClientEncoding,
 }
 
 /// The client's encoding, as far as a scanner has to know it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Encoding {
+pub(crate) enum ClientEncoding {
     /// A byte below 128 is always an ASCII character, as in UTF-8.
     #[default]
     Ascii,
@@ -57,39 +60,39 @@ pub(crate) enum Encoding {
     ShiftJis,
 }
 
-impl Encoding {
+impl ClientEncoding {
     /// By its name in PostgreSQL or MySQL.
-    pub(super) fn named(name: &[u8]) -> Encoding {
+    pub(super) fn named(name: &[u8]) -> ClientEncoding {
         match &name.to_ascii_lowercase()[..] {
-            b"sjis" | b"shift_jis_2004" | b"cp932" => Encoding::ShiftJis,
-            b"big5" | b"gbk" | b"gb18030" | b"uhc" | b"johab" => Encoding::Pairs,
-            _ => Encoding::Ascii,
+            b"sjis" | b"shift_jis_2004" | b"cp932" => ClientEncoding::ShiftJis,
+            b"big5" | b"gbk" | b"gb18030" | b"uhc" | b"johab" => ClientEncoding::Pairs,
+            _ => ClientEncoding::Ascii,
         }
     }
 
     /// The byte as a lexer has to see it: the second byte of a pair never looks like ASCII.
     #[inline]
     pub(super) fn unmask(self, byte: u8, is_in_pair: &mut bool) -> u8 {
-        if self == Encoding::Ascii {
+        if self == ClientEncoding::Ascii {
             return byte;
         }
         if std::mem::take(is_in_pair) && byte >= b'0' {
             return byte | 0x80;
         }
-        *is_in_pair = byte > 0x80 && !(self == Encoding::ShiftJis && (0xA0..=0xDF).contains(&byte));
+        *is_in_pair = byte > 0x80 && !(self == ClientEncoding::ShiftJis && (0xA0..=0xDF).contains(&byte));
         byte
     }
 }
 
 /// The start of a word or a string.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Kept {
+pub(super) struct LexemePrefix {
     bytes: Vec<u8>,
     /// The length of the whole text.
     len: usize,
 }
 
-impl Kept {
+impl LexemePrefix {
     pub fn clear(&mut self) {
         self.truncate(0);
     }

@@ -1,5 +1,5 @@
 //! The few statements that a gate has to know if a token belongs to a transaction: transaction control, settings,
-//! and a list of whole statements that change nothing. Every other statement is [`Step::Work`], and is not parsed.
+//! and a list of whole statements that change nothing. Every other statement is [`SqlStep::Work`], and is not parsed.
 
 use std::sync::Arc;
 
@@ -7,13 +7,13 @@ use smallvec::SmallVec;
 
 /// What a message of a client does.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Message {
+pub(crate) enum MessageSteps {
     /// It runs no statement of its own.
     Nothing,
     /// It prepares a statement with these steps.
-    Prepares(Vec<Step>),
+    Prepares(Vec<SqlStep>),
     /// It runs these steps.
-    Runs(Vec<Step>),
+    Runs(Vec<SqlStep>),
     /// It sets this name of the gate's in a way that the gate can't read.
     Hides(Vec<u8>),
     /// It leaves the transaction at the server, for any session to commit.
@@ -22,7 +22,7 @@ pub(crate) enum Message {
 
 /// What a statement does. A statement that leaves no trace has no step, and some have two.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Step {
+pub(crate) enum SqlStep {
     Begin,
     Commit,
     /// It commits an open transaction before it does what it says.
@@ -33,25 +33,25 @@ pub(crate) enum Step {
     /// It changes no data, but the transaction takes its snapshot.
     Read,
     /// Like `Read` while the rule lists this entry, and else like `Work`. A prepared statement can outlast a reload.
-    Listed(Arc<[Item]>),
+    Listed(Arc<[SqlLexeme]>),
     /// It gives a setting or a variable a value.
-    Sets(Set),
+    Sets(SetOperation),
     /// It may do anything. What follows it was not read.
     Work,
 }
 
 /// A value for a setting or a variable.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Set {
-    pub name: Operand,
-    pub value: Operand,
+pub(crate) struct SetOperation {
+    pub name: SqlOperand,
+    pub value: SqlOperand,
     /// Whether the value is meant for the transaction only: a truth value.
-    pub is_local: Operand,
+    pub is_local: SqlOperand,
 }
 
 /// A value in a statement.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Operand {
+pub(crate) enum SqlOperand {
     Text(Vec<u8>),
     /// The parameter with this index, from 0.
     Parameter(usize),
@@ -59,15 +59,15 @@ pub(crate) enum Operand {
     Unknown,
 }
 
-impl Operand {
-    pub fn truth(is_true: bool) -> Operand {
-        Operand::Text(vec![if is_true { b't' } else { b'f' }])
+impl SqlOperand {
+    pub fn truth(is_true: bool) -> SqlOperand {
+        SqlOperand::Text(vec![if is_true { b't' } else { b'f' }])
     }
 
     pub fn text(&self) -> Option<&[u8]> {
         match self {
-            Operand::Text(text) => Some(text),
-            Operand::Parameter(_) | Operand::Unknown => None,
+            SqlOperand::Text(text) => Some(text),
+            SqlOperand::Parameter(_) | SqlOperand::Unknown => None,
         }
     }
 
@@ -79,13 +79,13 @@ impl Operand {
 }
 
 /// Puts the values of parameters into the steps of a prepared statement.
-pub(crate) fn bind(steps: &[Step], parameter: impl Fn(usize) -> Operand) -> Vec<Step> {
-    let value = |operand: &Operand| match operand {
-        Operand::Parameter(index) => parameter(*index),
+pub(crate) fn bind(steps: &[SqlStep], parameter: impl Fn(usize) -> SqlOperand) -> Vec<SqlStep> {
+    let value = |operand: &SqlOperand| match operand {
+        SqlOperand::Parameter(index) => parameter(*index),
         other => other.clone(),
     };
     let bound = steps.iter().map(|step| match step {
-        Step::Sets(set) => Step::Sets(Set {
+        SqlStep::Sets(set) => SqlStep::Sets(SetOperation {
             name: value(&set.name),
             value: value(&set.value),
             is_local: value(&set.is_local),
@@ -97,13 +97,13 @@ pub(crate) fn bind(steps: &[Step], parameter: impl Fn(usize) -> Operand) -> Vec<
 
 /// One lexeme. A word is in lower case, and a string has no quotes or escapes.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Item {
-    pub kind: Kind,
+pub(crate) struct SqlLexeme {
+    pub kind: LexemeKind,
     pub text: SmallVec<[u8; 24]>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Kind {
+pub(crate) enum LexemeKind {
     Word,
     /// A name in quotes.
     Name,
@@ -120,18 +120,18 @@ pub(crate) enum Kind {
     Odd,
 }
 
-impl Item {
-    pub(super) fn new(kind: Kind, text: &[u8]) -> Item {
+impl SqlLexeme {
+    pub(super) fn new(kind: LexemeKind, text: &[u8]) -> SqlLexeme {
         let mut text = SmallVec::from_slice(text);
-        if kind == Kind::Word {
+        if kind == LexemeKind::Word {
             text.make_ascii_lowercase();
         }
-        Item { kind, text }
+        SqlLexeme { kind, text }
     }
 
     /// Whether it is this keyword or sign.
     pub(super) fn is(&self, word: &str) -> bool {
-        matches!(self.kind, Kind::Word | Kind::Sign) && &self.text[..] == word.as_bytes()
+        matches!(self.kind, LexemeKind::Word | LexemeKind::Sign) && &self.text[..] == word.as_bytes()
     }
 
     pub(super) fn is_any(&self, words: &[&str]) -> bool {
@@ -140,7 +140,7 @@ impl Item {
 }
 
 /// Takes these words from the front, if they are all there.
-pub(super) fn eat(items: &mut &[Item], words: &[&str]) -> bool {
+pub(super) fn eat(items: &mut &[SqlLexeme], words: &[&str]) -> bool {
     let has = items.len() >= words.len() && items.iter().zip(words).all(|(item, word)| item.is(word));
     if has {
         *items = &items[words.len()..];
@@ -149,10 +149,10 @@ pub(super) fn eat(items: &mut &[Item], words: &[&str]) -> bool {
 }
 
 /// Takes `AS name` from the front, if it is there.
-pub(super) fn eat_alias(items: &mut &[Item]) {
+pub(super) fn eat_alias(items: &mut &[SqlLexeme]) {
     if let [word, name, rest @ ..] = items
         && word.is("as")
-        && matches!(name.kind, Kind::Word | Kind::Name | Kind::Text)
+        && matches!(name.kind, LexemeKind::Word | LexemeKind::Name | LexemeKind::Text)
     {
         *items = rest;
     }
@@ -162,8 +162,8 @@ pub(super) fn eat_alias(items: &mut &[Item]) {
 /// other statement on. `next` is a lexer that takes bytes up to the end of its next lexeme.
 pub(super) fn each_statement(
     sql: &[u8],
-    mut next: impl FnMut(&mut &[u8]) -> Option<Item>,
-    mut take: impl FnMut(&[Item], &[u8]) -> bool,
+    mut next: impl FnMut(&mut &[u8]) -> Option<SqlLexeme>,
+    mut take: impl FnMut(&[SqlLexeme], &[u8]) -> bool,
 ) -> Option<&[u8]> {
     let (mut unknown, mut rest, mut end) = (sql, sql, &b"\n;"[..]);
     let mut items = Vec::new();
@@ -193,11 +193,11 @@ pub(super) fn each_statement(
 
 /// The text with spaces in place of each *marker*: words in a token's statement that make a server refuse it, so that
 /// it fails without a gate. `marker_len` gets the lexemes from the one before a possible marker on, and counts those of
-/// the marker. `work_len` gives the length of a text from its first [`Step::Work`] on, in which nothing may change.
+/// the marker. `work_len` gives the length of a text from its first [`SqlStep::Work`] on, in which nothing may change.
 pub(super) fn blank_markers(
     sql: &[u8],
-    mut next: impl FnMut(&mut &[u8]) -> Option<Item>,
-    marker_len: impl Fn(&[Item]) -> Option<usize>,
+    mut next: impl FnMut(&mut &[u8]) -> Option<SqlLexeme>,
+    marker_len: impl Fn(&[SqlLexeme]) -> Option<usize>,
     work_len: impl FnOnce(&[u8]) -> usize,
 ) -> Option<Vec<u8>> {
     let mut rest = sql;
@@ -215,14 +215,14 @@ pub(super) fn blank_markers(
 
 /// Whole statements that need no token.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Listed(Vec<Arc<[Item]>>);
+pub(crate) struct HarmlessStatements(Vec<Arc<[SqlLexeme]>>);
 
-impl Listed {
+impl HarmlessStatements {
     /// `None` if a text is not one statement that could be known. `lexer` makes a lexer for each of them.
-    pub(super) fn of<'a, L: FnMut(&mut &[u8]) -> Option<Item>>(
+    pub(super) fn of<'a, L: FnMut(&mut &[u8]) -> Option<SqlLexeme>>(
         texts: impl IntoIterator<Item = &'a str>,
         lexer: impl Fn() -> L,
-    ) -> Option<Listed> {
+    ) -> Option<HarmlessStatements> {
         let mut all = Vec::new();
         for (index, text) in texts.into_iter().enumerate() {
             let unknown = each_statement(text.as_bytes(), lexer(), |items, _| {
@@ -233,38 +233,38 @@ impl Listed {
                 return None;
             }
         }
-        Some(Listed(all))
+        Some(HarmlessStatements(all))
     }
 
-    pub(super) fn has(&self, items: &[Item]) -> bool {
+    pub(super) fn has(&self, items: &[SqlLexeme]) -> bool {
         self.entry(without_alias(items)).is_some()
     }
 
     /// The step of a statement that is listed.
-    pub(super) fn step(&self, items: &[Item]) -> Option<Step> {
-        self.entry(without_alias(items)).cloned().map(Step::Listed)
+    pub(super) fn step(&self, items: &[SqlLexeme]) -> Option<SqlStep> {
+        self.entry(without_alias(items)).cloned().map(SqlStep::Listed)
     }
 
-    /// Whether this list has the entry of a [`Step::Listed`], or a more general one.
-    pub fn covers(&self, entry: &[Item]) -> bool {
+    /// Whether this list has the entry of a [`SqlStep::Listed`], or a more general one.
+    pub fn covers(&self, entry: &[SqlLexeme]) -> bool {
         self.entry(entry).is_some()
     }
 
     /// A parameter in an entry stands for any string, number or parameter.
-    fn entry(&self, items: &[Item]) -> Option<&Arc<[Item]>> {
-        let fits = |(listed, item): (&Item, &Item)| match listed.kind {
-            Kind::Parameter => matches!(
+    fn entry(&self, items: &[SqlLexeme]) -> Option<&Arc<[SqlLexeme]>> {
+        let fits = |(listed, item): (&SqlLexeme, &SqlLexeme)| match listed.kind {
+            LexemeKind::Parameter => matches!(
                 item.kind,
-                Kind::Text | Kind::LongText | Kind::Number | Kind::Parameter
+                LexemeKind::Text | LexemeKind::LongText | LexemeKind::Number | LexemeKind::Parameter
             ),
-            kind => listed == item && !matches!(kind, Kind::LongText | Kind::Odd),
+            kind => listed == item && !matches!(kind, LexemeKind::LongText | LexemeKind::Odd),
         };
         let mut all = self.0.iter();
         all.find(|listed| listed.len() == items.len() && listed.iter().zip(items).all(fits))
     }
 }
 
-fn without_alias(items: &[Item]) -> &[Item] {
+fn without_alias(items: &[SqlLexeme]) -> &[SqlLexeme] {
     let (start, mut end) = items.split_at(items.len().saturating_sub(2));
     eat_alias(&mut end);
     if end.is_empty() { start } else { items }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::paths::{mentioned, module_of};
 
-/// The module of one file, for example `decide::rules::named`, and the paths that it mentions.
+/// The module of one file, for example `decide::rules::client_locks`, and the paths that it mentions.
 pub struct Module {
     name: String,
     paths: Vec<String>,

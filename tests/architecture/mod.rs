@@ -17,7 +17,7 @@ const LINES_MAX: usize = 500;
 
 /// Modules without side effects: they get the time as an argument, and return what the caller has to do.
 const PURE: [&str; 8] = [
-    "decide/crew/",
+    "decide/membership/",
     "decide/fence/",
     "decide/owner/",
     "decide/resource/",

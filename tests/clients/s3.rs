@@ -9,7 +9,7 @@ use std::sync::mpsc::channel;
 
 use crate::clients::held::entrance;
 use crate::harness::backends::{ACCESS_KEY, ProgramOutput, S3, SECRET_KEY, program, python_with, run};
-use crate::harness::gate::{self, Conn, Gate, PATIENCE, Pki, RawBackend, Setup, read_request};
+use crate::harness::gate::{self, Conn, Gate, Pki, RawBackend, Setup, TIMEOUT, read_request};
 use crate::harness::secrets::Secrets;
 use tempfile::TempDir;
 
@@ -84,7 +84,7 @@ fn the_store_refuses_what_a_proxy_could_have_changed() {
     let fields = ["Host: s3.test:9000", "x-amz-meta-a: 1", "Fencing-Token: 34"];
     let fields = fields.iter().flat_map(|field| ["-H", field]).collect::<Vec<_>>();
     curl(&folder, &[&fields[..], &["-T", "file", &url]].concat()).is_fine();
-    let kept = received.recv_timeout(PATIENCE).unwrap().lines.join("\r\n") + "\r\n\r\nv";
+    let kept = received.recv_timeout(TIMEOUT).unwrap().lines.join("\r\n") + "\r\n\r\nv";
     let send = |port: u16, raw: &str| {
         let mut conn = Conn::open(port);
         conn.send(raw).reply()

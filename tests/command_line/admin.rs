@@ -1,6 +1,6 @@
 //! The admin address and `fencegate fences`, against a running gate.
 
-use crate::harness::admin::{Backend, Connection, Gate, OBJECTS, PATIENCE};
+use crate::harness::admin::{Backend, Connection, Gate, OBJECTS, TIMEOUT};
 use serde_json::{Value, json};
 
 const RAISE: &str = "/api/v1/fences/raise";
@@ -29,8 +29,8 @@ fn pages_of_fences_lose_no_name_and_repeat_none() {
     let gate = Gate::start(&backend, "memory", &[OBJECTS]);
     let mut expected = vec![];
     for n in 0..25 {
-        let answer = gate.put(&format!("/team%20{}/{n}", n % 2), "7");
-        assert_eq!(answer.status, 200, "{answer:?}");
+        let response = gate.put(&format!("/team%20{}/{n}", n % 2), "7");
+        assert_eq!(response.status, 200, "{response:?}");
         expected.push(format!("object/team {}/{n}", n % 2));
     }
     expected.sort();
@@ -46,9 +46,9 @@ fn pages_of_fences_lose_no_name_and_repeat_none() {
     let unknown = gate.get("/api/v1/fences?resource=object/never").json();
     assert_eq!(unknown, json!({ "fences": [], "next": null }));
     for bad in ["limit=0", "limit=x", "perfix=a", "resource=a&prefix=b"] {
-        let answer = gate.get(&format!("/api/v1/fences?{bad}"));
+        let response = gate.get(&format!("/api/v1/fences?{bad}"));
         assert_eq!(
-            (answer.status, &answer.json()["reason"]),
+            (response.status, &response.json()["reason"]),
             (400, &"bad-request".into())
         );
     }
@@ -76,12 +76,15 @@ fn a_raise_that_waits_after_a_crash_is_listed_once_in_its_place() {
     );
     for name in ["object/b", "object/c", "object/f"] {
         let order = json!({ "resource": name, "token": "2", "timeout": "1ms" });
-        let answer = gate.post(RAISE, &order);
+        let response = gate.post(RAISE, &order);
         assert_eq!(
-            (answer.status, &answer.json()["reason"]),
+            (response.status, &response.json()["reason"]),
             (503, &"draining".into())
         );
-        assert!(answer.head.to_lowercase().contains("retry-after: "), "{answer:?}");
+        assert!(
+            response.head.to_lowercase().contains("retry-after: "),
+            "{response:?}"
+        );
     }
     let expected: Vec<String> = ["a", "b", "c", "e", "f"].map(|n| format!("object/{n}")).into();
     for limit in 1..=6 {
@@ -121,10 +124,10 @@ fn a_raise_answers_only_after_the_older_write_has_settled() {
 
     backend.release.send(()).unwrap();
     assert_eq!(older.answer().status, 200);
-    let answer = raising.answer();
-    assert_eq!(answer.status, 200, "{answer:?}");
+    let response = raising.answer();
+    assert_eq!(response.status, 200, "{response:?}");
     assert_eq!(
-        (&answer.json()["highest"], &answer.json()["mark"]),
+        (&response.json()["highest"], &response.json()["mark"]),
         (&"34".into(), &"34".into())
     );
 
@@ -203,12 +206,15 @@ fn a_store_that_fails_is_told_and_raises_are_done_when_it_takes_them_again() {
     assert_eq!(gate.put("/a", "1").status, 200);
     gate.let_the_store_fail(true);
     let raise = json!({ "resource": "object/a", "token": "2" });
-    let answer = gate.post(RAISE, &raise);
+    let response = gate.post(RAISE, &raise);
     assert_eq!(
-        (answer.status, &answer.json()["reason"]),
+        (response.status, &response.json()["reason"]),
         (503, &"store-unavailable".into())
     );
-    assert!(answer.head.to_lowercase().contains("retry-after: "), "{answer:?}");
+    assert!(
+        response.head.to_lowercase().contains("retry-after: "),
+        "{response:?}"
+    );
     let ready = gate.get("/readyz");
     assert_eq!(
         (ready.status, &ready.json()["store"]),
@@ -217,9 +223,9 @@ fn a_store_that_fails_is_told_and_raises_are_done_when_it_takes_them_again() {
     );
     assert_eq!(gate.get("/readyz?store").status, 503);
     let reset = json!({ "resource": "object/a", "token": "0", "reason": "why", "timeout": "50ms" });
-    let answer = gate.post(RESET, &reset);
+    let response = gate.post(RESET, &reset);
     assert_eq!(
-        (answer.status, &answer.json()["reason"]),
+        (response.status, &response.json()["reason"]),
         (503, &"store-unavailable".into())
     );
 
@@ -283,8 +289,8 @@ fn a_reset_without_a_reason_is_refused() {
         json!({ "resource": "", "token": "1", "reason": "why" }),
         json!({ "resource": "object/a", "token": "-1", "reason": "why" }),
     ] {
-        let answer = gate.post(RESET, &order);
-        assert_eq!(answer.status, 400, "{order}: {answer:?}");
+        let response = gate.post(RESET, &order);
+        assert_eq!(response.status, 400, "{order}: {response:?}");
     }
     assert_eq!(gate.fence("object/a")["highest"], "9");
     assert_eq!(gate.get("/api/v1/audit").json(), json!({ "audit": [] }));
@@ -310,9 +316,9 @@ fn tokens_above_2_to_the_53_are_never_rounded() {
     ] {
         let kind = [("Content-Type", "application/json")];
         let body = format!("{{\"resource\":\"object/a\",\"token\":{bad}}}");
-        let answer = Connection::open(gate.admin).ask("POST", RAISE, &kind, &body);
+        let response = Connection::open(gate.admin).ask("POST", RAISE, &kind, &body);
         let expected = if bad == "9007199254740992" { 412 } else { 400 };
-        assert_eq!(answer.status, expected, "{bad}: {answer:?}");
+        assert_eq!(response.status, expected, "{bad}: {response:?}");
     }
     let largest = "18446744073709551614";
     let raised = gate.fences(&["raise", "object/a", largest, "--yes"]);
@@ -357,13 +363,13 @@ fn metrics_name_no_resource_and_come_in_both_formats() {
     let gate = Gate::start(&backend, "memory", &[OBJECTS]);
     let mut client = Connection::open(gate.listen);
     for n in 0..1000 {
-        let answer = client.ask(
+        let response = client.ask(
             "PUT",
             &format!("/secretname-{n}"),
             &[("Fencing-Token", "1")],
             "text",
         );
-        assert_eq!(answer.status, 200, "{answer:?}");
+        assert_eq!(response.status, 200, "{response:?}");
     }
     let scrape = |accept| Connection::open(gate.admin).ask("GET", "/metrics", &[("Accept", accept)], "");
     let plain = scrape("text/plain;version=0.0.4");
@@ -577,5 +583,5 @@ fn an_operator_who_sends_half_a_request_does_not_hold_up_the_stop() {
     halfway.send("POST", RAISE, &[("Content-Type", "application/json")], 100, b"{");
     let started = std::time::Instant::now();
     assert_eq!(gate.end(libc::SIGTERM).code(), Some(0));
-    assert!(started.elapsed() < PATIENCE / 3, "{:?}", started.elapsed());
+    assert!(started.elapsed() < TIMEOUT / 3, "{:?}", started.elapsed());
 }

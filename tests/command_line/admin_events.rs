@@ -266,8 +266,8 @@ fn a_write_whose_answer_is_lost_is_told_with_its_resource_and_the_end_of_the_dou
     let (at, until) = (doubt.data["at"].as_str(), doubt.data["until"].as_str());
     assert!(until.unwrap() > at.unwrap(), "{doubt:?}");
     // A 504 comes from a proxy, so the backend may still be working on the write.
-    let answer = gate.send(put("/docs/report", 34).field("x-stub-status", "504"));
-    assert_eq!(answer.status, 504);
+    let response = gate.send(put("/docs/report", 34).field("x-stub-status", "504"));
+    assert_eq!(response.status, 504);
     stream.next_of("in-doubt").is(
         "in-doubt",
         &json!({ "resource": "bucket/docs", "reason": "in-doubt-status" }),

@@ -115,8 +115,8 @@ fn rules_and_explanations_follow_a_reload() {
     std::fs::write(&file, text.replace("name: object,", "name: renamed,")).unwrap();
     assert_eq!(gate.post("/api/v1/config/reload", &json!({})).status, 200);
     let question = json!({ "listener": "objects", "words": ["PUT", "/a"], "headers": ["Fencing-Token: 9"] });
-    let answer = gate.post("/api/v1/explain", &question);
-    assert!(answer.body.contains("renamed"), "{answer:?}");
+    let response = gate.post("/api/v1/explain", &question);
+    assert!(response.body.contains("renamed"), "{response:?}");
     assert_has(&rules()[0], &json!({ "name": "renamed", "hits": 0 }));
     assert_eq!(gate.fence("object/a")["highest"], "2");
     assert_eq!(

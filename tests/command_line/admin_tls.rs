@@ -5,7 +5,7 @@ use std::process::{Command, Output, Stdio};
 
 use crate::harness::backends::installed;
 use crate::harness::gate::{Gate, Pki, Setup, Stub, ask, wait_until};
-use fencegate::config::Problem;
+use fencegate::config::ConfigProblem;
 use fencegate::protocols;
 
 /// Starts a gate. `keys` are more keys for its `admin` section.
@@ -71,7 +71,7 @@ fn beyond_loopback_tls_alone_is_not_enough() {
             "version: 1\nadmin: {{ bind: \"{bind}:9901\", {} }}\nlisteners:\n  - name: a\n    bind: \"127.0.0.1:80\"\n    upstream: {{ url: \"http://s\", response_timeout: 30s }}\n    rules:\n      - {{ name: r, match: {{ path: \"/{{*k}}\" }}, resource: k, token: {{ header: T }} }}\n",
             keys.join(", ")
         );
-        let show = |found: &[Problem]| found.iter().map(|p| p.to_string() + "\n").collect();
+        let show = |found: &[ConfigProblem]| found.iter().map(|p| p.to_string() + "\n").collect();
         match protocols::parse("f", &text, &|_| None) {
             Ok((_, warnings)) => Ok::<String, String>(show(&warnings)),
             Err(problems) => Err(show(&problems.0)),

@@ -7,8 +7,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use fencegate::config::Target;
-use fencegate::gate::Config;
+use fencegate::config::UpstreamTarget;
+use fencegate::gate::GateConfig;
 use fencegate::protocols;
 use saphyr_parser::{Event, Parser};
 
@@ -100,7 +100,7 @@ fn ports_and_names_agree() {
         balancer.contains(&format!("-0.0.0.0:{inside}}}\"")),
         "{published}"
     );
-    let Target::Tcp { host, port } = &listener.upstream.url.target else {
+    let UpstreamTarget::Tcp { host, port } = &listener.upstream.url.target else {
         panic!("the store is a service");
     };
     let store = services[&**host]["command"].list().iter().map(Yaml::text);
@@ -202,12 +202,12 @@ fn the_image_gets_all_that_the_build_names() {
     }
 }
 
-fn gate() -> Config {
+fn gate() -> GateConfig {
     checked(&repository_path("config/compose/fencegate.yaml"))
 }
 
 /// Parses a configuration as in the containers, but with a token file that exists here.
-fn checked(path: &Path) -> Config {
+fn checked(path: &Path) -> GateConfig {
     let folder = tempfile::tempdir().unwrap();
     let token = folder.path().join("token");
     fs::write(&token, "0123456789abcdef0123456789abcdef\n").unwrap();

@@ -4,11 +4,13 @@ use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use fencegate::config::{LogFormat, Problem, Store};
-use fencegate::decide::rules::{Action, Carrier, Missing, Mode, Paths, Policy, Reads};
-use fencegate::gate::Config;
+use fencegate::config::{ConfigProblem, LedgerConfig, LogFormat};
+use fencegate::decide::rules::{
+    HttpTokenCarrier, MissingTokenPolicy, PathStrictness, ReadPolicy, RuleAction, RuleMode, UnmatchedPolicy,
+};
+use fencegate::gate::GateConfig;
 use fencegate::protocols;
-use fencegate::protocols::http::{CommitPoint, Settings};
+use fencegate::protocols::http::{CommitPointSetting, HttpSettings};
 use tracing::level_filters::LevelFilter;
 
 const SMALL: &str = r#"version: 1
@@ -74,13 +76,13 @@ fn code_and_output(output: &Output) -> (Option<i32>, String, String) {
 /// These keys prevent the warnings that `SMALL` causes.
 const QUIET: &str = "settle_after: 3s\n      response_timeout: 3s";
 
-fn parse(text: &str) -> Result<(Config, Vec<Problem>), Vec<String>> {
+fn parse(text: &str) -> Result<(GateConfig, Vec<ConfigProblem>), Vec<String>> {
     let environment = |name: &str| (name == "HOST").then(|| "store.test".to_string());
     protocols::parse("f", text, &environment).map_err(|p| p.0.iter().map(ToString::to_string).collect())
 }
 
 /// The settings of the first listener, which must be an HTTP listener.
-fn http(config: &Config) -> &Settings {
+fn http(config: &GateConfig) -> &HttpSettings {
     config.listeners[0].settings.as_any().downcast_ref().unwrap()
 }
 
@@ -391,16 +393,16 @@ fn a_token_comes_from_one_place_in_one_form() {
     let source = &http(&config).rules.rules[0].fences[0].token;
     assert_eq!(
         source.carrier,
-        Carrier::Header(["User-Agent".into(), "X-Epoch".into()].into())
+        HttpTokenCarrier::Header(["User-Agent".into(), "X-Epoch".into()].into())
     );
     assert_eq!(
         source.pattern.as_ref().unwrap().as_str(),
         "app/fencing-token\\.(\\d+)"
     );
     for (text, carrier) in [
-        ("query: t", Carrier::Query("t".into())),
-        ("cookie: t", Carrier::Cookie("t".into())),
-        ("header: [T]", Carrier::Header(["T".into()].into())),
+        ("query: t", HttpTokenCarrier::Query("t".into())),
+        ("cookie: t", HttpTokenCarrier::Cookie("t".into())),
+        ("header: [T]", HttpTokenCarrier::Header(["T".into()].into())),
     ] {
         let (config, _) = parse(&small_with("header: Fencing-Token", text)).unwrap();
         assert_eq!(http(&config).rules.rules[0].fences[0].token.carrier, carrier);
@@ -505,7 +507,7 @@ fn a_rule_may_ask_for_hosts_header_fields_and_query_fields() {
 fn a_rule_that_denies_compares_nothing() {
     let fences = "        resource: \"bucket/{bucket}\"\n        token: { header: Fencing-Token }\n";
     let (config, _) = parse(&small_with(fences, "        action: deny\n")).unwrap();
-    assert_eq!(http(&config).rules.rules[0].action, Action::Deny);
+    assert_eq!(http(&config).rules.rules[0].action, RuleAction::Deny);
     let both = problems(&small_with(fences, &format!("        action: deny\n{fences}")));
     assert!(
         both.len() == 1 && both[0].contains("rules[0].resource has no effect with action: deny"),
@@ -588,10 +590,10 @@ fn a_warning_says_that_upgraded_connections_are_not_fenced() {
 #[test]
 fn paths_are_strict_unless_the_listener_says_otherwise() {
     let paths = |text: &str| http(&parse(text).unwrap().0).rules.paths;
-    assert_eq!(paths(SMALL), Paths::Strict);
+    assert_eq!(paths(SMALL), PathStrictness::Strict);
     assert_eq!(
         paths(&small_with("protocol: http", "paths: lenient")),
-        Paths::Lenient
+        PathStrictness::Lenient
     );
     assert_refused(
         "protocol: http",
@@ -628,7 +630,7 @@ fn anchors_are_allowed_within_bounds() {
     let (config, _) = parse(&text).unwrap();
     assert_eq!(
         http(&config).rules.rules[0].fences[0].token.carrier,
-        Carrier::Header(["Fencing-Token".into()].into())
+        HttpTokenCarrier::Header(["Fencing-Token".into()].into())
     );
 
     let mut laughs = String::from("x-0: &a0 [1, 1, 1, 1, 1, 1, 1, 1, 1, 1]\n");
@@ -663,7 +665,7 @@ fn variables_are_put_into_values_and_nowhere_else() {
     let (config, _) = parse(&small_with("./data", "\"./$${HOST}\"")).unwrap();
     assert_eq!(
         config.store,
-        Store::File {
+        LedgerConfig::File {
             path: "./${HOST}".into()
         }
     );
@@ -760,7 +762,7 @@ fn what_is_left_out_has_its_default() {
     assert!(warned.is_empty(), "{warned:?}");
     assert_eq!(
         config.store,
-        Store::File {
+        LedgerConfig::File {
             path: "./fencegate-data".into()
         }
     );
@@ -784,7 +786,7 @@ fn what_is_left_out_has_its_default() {
     );
     assert_eq!(listener.upstream.connect_timeout, Duration::from_secs(2));
     assert_eq!(keys.upstream.in_doubt_statuses, [502, 504]);
-    assert_eq!(keys.upstream.commit_point, CommitPoint::LastByte);
+    assert_eq!(keys.upstream.commit_point, CommitPointSetting::LastByte);
     assert_eq!(listener.upstream.max_connections, 1024);
     assert_eq!(
         (keys.limits.max_header_bytes, keys.limits.max_waiting),
@@ -798,13 +800,13 @@ fn what_is_left_out_has_its_default() {
     let rules = &settings.rules;
     assert_eq!(
         (rules.unmatched.reads, rules.unmatched.writes),
-        (Policy::Pass, Policy::Deny)
+        (UnmatchedPolicy::Pass, UnmatchedPolicy::Deny)
     );
     assert!(rules.is_safe("PROPFIND") && !rules.is_safe("POST"));
     let rule = &rules.rules[0];
     assert_eq!(
         (rule.missing, rule.mode, rule.reads),
-        (Missing::Deny, Mode::Enforce, Reads::Raise)
+        (MissingTokenPolicy::Deny, RuleMode::Enforce, ReadPolicy::Raise)
     );
     assert_eq!(
         (rule.drain_timeout, rule.fold_case, rule.methods.is_none()),
@@ -1459,7 +1461,7 @@ fn with_store(text: &str) -> String {
 fn a_store_in_etcd_has_defaults_that_say_how_long_a_failed_owner_costs() {
     let text = with_store(r#"kind: etcd, endpoints: ["http://127.0.0.1:2379", "http://[::1]:2380/"]"#);
     let (config, _) = parse(&text).unwrap();
-    let fencegate::config::Store::Etcd(etcd) = config.store else {
+    let fencegate::config::LedgerConfig::Etcd(etcd) = config.store else {
         panic!("{:?}", config.store);
     };
     assert_eq!(etcd.endpoints, ["http://127.0.0.1:2379", "http://[::1]:2380"]);

@@ -54,8 +54,8 @@ fn the_warning_begins_just_below_the_wait_of_each_mode_and_version() {
         (1, ONE, 90),
     ] {
         let with = |seconds: u64| warnings(version, store, &[http(&[&format!("drain_timeout: {seconds}s")])]);
-        let cure = format!("set drain_timeout: {}s", wait + 5);
-        assert_warns(&with(wait - 1), &[&format!("up to {wait}s"), &cure]);
+        let hint = format!("set drain_timeout: {}s", wait + 5);
+        assert_warns(&with(wait - 1), &[&format!("up to {wait}s"), &hint]);
         assert_eq!(with(wait), [""; 0]);
     }
 }

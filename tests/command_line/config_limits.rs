@@ -1,9 +1,9 @@
 //! A small file can't become a huge configuration or a huge report, and a large ordinary one is read.
 
-use fencegate::config::Problem;
+use fencegate::config::ConfigProblem;
 use fencegate::protocols;
 
-fn problems(text: &str) -> Vec<Problem> {
+fn problems(text: &str) -> Vec<ConfigProblem> {
     let environment = |_: &str| Some("x".repeat(100_000));
     protocols::parse("f", text, &environment).map(drop).unwrap_err().0
 }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use fencegate::config::Problem;
-use fencegate::decide::rules::{Missing, Mode, TcpResource, TcpToken};
-use fencegate::gate::Config;
+use fencegate::config::ConfigProblem;
+use fencegate::decide::rules::{MissingTokenPolicy, RuleMode, TcpResource, TcpToken};
+use fencegate::gate::GateConfig;
 use fencegate::protocols;
-use fencegate::protocols::tcp::{ProxyProtocol, Settings};
-use fencegate::server::admin::Effective;
+use fencegate::protocols::tcp::{ProxyProtocol, TcpSettings};
+use fencegate::server::admin::EffectiveConfig;
 
 const SMALL: &str = r#"version: 1
 store: { kind: memory }
@@ -22,7 +22,7 @@ listeners:
 
 const RULE: &str = "resource: { proxy_tlv: 0xE0 }, token: { proxy_tlv: 0xE1 }";
 
-fn parse(text: &str) -> Result<(Config, Vec<Problem>), Vec<String>> {
+fn parse(text: &str) -> Result<(GateConfig, Vec<ConfigProblem>), Vec<String>> {
     protocols::parse("f", text, &|_| None)
         .map_err(|problems| problems.0.iter().map(ToString::to_string).collect())
 }
@@ -32,7 +32,7 @@ fn small_with(from: &str, to: &str) -> String {
     SMALL.replacen(from, to, 1)
 }
 
-fn tcp(config: &Config) -> &Settings {
+fn tcp(config: &GateConfig) -> &TcpSettings {
     config.listeners[0].settings.as_any().downcast_ref().unwrap()
 }
 
@@ -62,7 +62,11 @@ fn what_is_left_out_has_its_default() {
     let rule = &settings.rule;
     assert_eq!(
         (rule.missing, rule.mode, rule.drain_timeout),
-        (Missing::Deny, Mode::Enforce, Duration::from_secs(30 + 5))
+        (
+            MissingTokenPolicy::Deny,
+            RuleMode::Enforce,
+            Duration::from_secs(30 + 5)
+        )
     );
     assert_eq!(rule.fences[0].resource, TcpResource::Tlv(0xe0));
     assert_eq!(rule.fences[0].token, TcpToken::Tlv(0xe1));
@@ -255,7 +259,7 @@ fn what_it_runs_with_is_shown_as_it_is_written() {
     )
     .replace("settle_after: 30s", "settle_after: 30s, proxy_protocol: v2");
     let (config, _) = parse(&text).unwrap();
-    let json = Effective::of(&config).json;
+    let json = EffectiveConfig::of(&config).json;
     let listener = &json["listeners"][0];
     assert_eq!(listener["protocol"], "tcp");
     assert_eq!(listener["upstream"]["url"], "tcp://127.0.0.1:7000");

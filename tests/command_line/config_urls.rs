@@ -1,9 +1,9 @@
 //! `upstream.url` as applications spell it.
 
-use fencegate::config::Problem;
-use fencegate::gate::Config;
+use fencegate::config::ConfigProblem;
+use fencegate::gate::GateConfig;
 
-fn parse(protocol: &str, upstream: &str) -> Result<(Config, Vec<Problem>), String> {
+fn parse(protocol: &str, upstream: &str) -> Result<(GateConfig, Vec<ConfigProblem>), String> {
     let rule = match protocol {
         "redis" => "match: { keys: 'a:*' }, token: { connection: true }",
         "http" => "match: { path: /a }, token: { header: T }",

@@ -263,10 +263,10 @@ fn a_kept_demo_serves_its_curl_lines_until_it_is_interrupted() {
     assert!(put(&gate, "", "any").starts_with("HTTP/1.1 428"));
     assert!(exchange(&store, "GET", "", "").ends_with("\r\n\r\nnew"));
     for path in ["/../fencegate.yaml", "/try-it/../../fencegate.yaml"] {
-        let answer = exchange_at(&store, "GET", path, "", "");
+        let response = exchange_at(&store, "GET", path, "", "");
         assert!(
-            answer.starts_with("HTTP/1.1 40"),
-            "the store has left its folder: {answer}"
+            response.starts_with("HTTP/1.1 40"),
+            "the store has left its folder: {response}"
         );
     }
     run.signal(libc::SIGINT);
@@ -293,7 +293,7 @@ fn exchange_at(address: &str, method: &str, path: &str, fields: &str, body: &str
     stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     let head = format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n{fields}\r\n");
     write!(stream, "{head}{body}").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
 }

@@ -5,9 +5,9 @@ use std::fs;
 
 use fencegate::base::Reason;
 use fencegate::config;
-use fencegate::gate::Config;
+use fencegate::gate::GateConfig;
 use fencegate::protocols;
-use fencegate::protocols::http::Answer;
+use fencegate::protocols::http::HttpRefusal;
 use regex::Regex;
 use serde_json::Value;
 
@@ -234,11 +234,11 @@ fn the_table_of_contents_names_every_page() {
 
 #[test]
 fn the_documents_name_every_answer_with_its_status() {
-    let answers = pages::page("docs/errors.md");
+    let responses = pages::page("docs/errors.md");
     let mut reason = Some(Reason::StaleToken);
     while let Some(this) = reason {
-        let (word, status) = (this.as_str(), Answer::new(this, "").status());
-        let row = answers
+        let (word, status) = (this.as_str(), HttpRefusal::new(this, "").status());
+        let row = responses
             .lines()
             .find_map(|line| line.strip_prefix(&format!("| `{word}` | ")))
             .map(|row| row.starts_with(&status.to_string()));
@@ -272,7 +272,7 @@ fn next(reason: Reason) -> Option<Reason> {
     })
 }
 
-fn valid_config(file: &str, text: &str) -> Config {
+fn valid_config(file: &str, text: &str) -> GateConfig {
     let (config, warnings) =
         protocols::parse(file, text, &|_| None).unwrap_or_else(|problems| panic!("{problems}"));
     assert!(warnings.is_empty(), "{warnings:?}");

@@ -3,18 +3,18 @@
 
 use std::path::Path;
 
-use fencegate::decide::rules::{Judgement, Mode, Request, Scratch, Sender};
-use fencegate::gate::Config;
+use fencegate::decide::rules::{ClientIdentity, HttpRuleInput, HttpVerdict, RuleMode, RuleScratch};
+use fencegate::gate::GateConfig;
 use fencegate::protocols;
-use fencegate::protocols::http::Settings;
+use fencegate::protocols::http::HttpSettings;
 use httparse::Header;
 
 /// The settings of the first listener, which must be an HTTP listener.
-fn http(config: &Config) -> &Settings {
+fn http(config: &GateConfig) -> &HttpSettings {
     config.listeners[0].settings.as_any().downcast_ref().unwrap()
 }
 
-fn example(name: &str) -> Config {
+fn example(name: &str) -> GateConfig {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("config").join(name);
     let text = std::fs::read_to_string(path).unwrap();
     let (config, warnings) =
@@ -25,7 +25,7 @@ fn example(name: &str) -> Config {
 
 /// Judges one request. `line` is `METHOD TARGET`, and then the header fields, each after a `|`. The result is
 /// `RULE RESOURCE=TOKEN …`, `RULE passes` or `RULE REASON`. If no rule matches, RULE is `-`.
-fn ask(config: &Config, line: &str) -> String {
+fn ask(config: &GateConfig, line: &str) -> String {
     let mut parts = line.split('|').map(str::trim);
     let (method, target) = parts.next().unwrap().split_once(' ').unwrap();
     let pairs: Vec<(&str, &str)> = parts.map(|field| field.split_once(": ").unwrap()).collect();
@@ -36,21 +36,22 @@ fn ask(config: &Config, line: &str) -> String {
             value: value.as_bytes(),
         })
         .collect();
-    let request = Request {
+    let request = HttpRuleInput {
         method,
         target,
         host: "store.test",
         fields: &fields,
-        from: Sender::at(std::net::Ipv4Addr::LOCALHOST.into()),
+        from: ClientIdentity::at(std::net::Ipv4Addr::LOCALHOST.into()),
     };
     let rules = &http(config).rules;
-    let mut scratch = Scratch::default();
-    let named =
-        |rule: Option<&fencegate::decide::rules::Rule>| rule.map_or("-".to_string(), |r| r.name.to_string());
+    let mut scratch = RuleScratch::default();
+    let named = |rule: Option<&fencegate::decide::rules::HttpRule>| {
+        rule.map_or("-".to_string(), |r| r.name.to_string())
+    };
     match rules.judge(&request, &mut scratch) {
-        Judgement::Pass { rule, .. } => format!("{} passes", named(rule)),
-        Judgement::Refused(refusal) => format!("{} {}", named(refusal.rule), refusal.reason.as_str()),
-        Judgement::Fenced { rule, .. } => {
+        HttpVerdict::Pass { rule, .. } => format!("{} passes", named(rule)),
+        HttpVerdict::Refused(refusal) => format!("{} {}", named(refusal.rule), refusal.reason.as_str()),
+        HttpVerdict::Fenced { rule, .. } => {
             let claims = scratch.claims().map(|claim| {
                 let token = claim.token.map(|t| claim.format.show(t).to_string());
                 format!(" {}={}", claim.resource, token.as_deref().unwrap_or("none"))
@@ -61,7 +62,7 @@ fn ask(config: &Config, line: &str) -> String {
 }
 
 #[track_caller]
-fn assert_all(config: &Config, cases: &[(&str, &str)]) {
+fn assert_all(config: &GateConfig, cases: &[(&str, &str)]) {
     for (line, verdict) in cases {
         assert_eq!(ask(config, line), *verdict, "{line}");
     }
@@ -190,19 +191,19 @@ fn the_steps_of_an_adoption_name_the_same_resources_and_get_stricter() {
     for (name, mode, bare, unmatched) in [
         (
             "adoption-1-observe.yaml",
-            Mode::Observe,
+            RuleMode::Observe,
             "share missing-token",
             "- passes",
         ),
         (
             "adoption-2-pass-until-fenced.yaml",
-            Mode::Enforce,
+            RuleMode::Enforce,
             "share share/docs=none",
             "- passes",
         ),
         (
             "adoption-3-deny.yaml",
-            Mode::Enforce,
+            RuleMode::Enforce,
             "share missing-token",
             "- unmatched-write",
         ),
@@ -224,14 +225,16 @@ fn the_steps_of_an_adoption_name_the_same_resources_and_get_stricter() {
 
 #[test]
 fn redis_fences_orders_by_their_id_and_denies_scripts_that_declare_no_key() {
-    use fencegate::decide::rules::redis::{Act, Carrier, Identity, Key, Notes, Verdict};
+    use fencegate::decide::rules::redis::{
+        CommandKey, ConnectionTokens, RedisRuleInput, RedisScratch, RedisTokenCarrier, RedisVerdict,
+    };
 
     let config = example("redis.yaml");
     let settings = config.listeners[0].settings.as_any().downcast_ref();
-    let listener: &fencegate::protocols::redis::Settings = settings.unwrap();
-    let mut holder = Identity::default();
+    let listener: &fencegate::protocols::redis::RedisSettings = settings.unwrap();
+    let mut holder = ConnectionTokens::default();
     let name = b"shard-7/leader-3,fencing-token=34";
-    holder.apply(&listener.rules.read_token(Carrier::Name, name).unwrap());
+    holder.apply(&listener.rules.read_token(RedisTokenCarrier::Name, name).unwrap());
     for (command, key, verdict) in [
         ("set", "orders:7:items", "orders/7=34"),
         ("set", "shard:2:x", "shard/2=7 cluster=3"),
@@ -242,22 +245,22 @@ fn redis_fences_orders_by_their_id_and_denies_scripts_that_declare_no_key() {
         ("debug", "", "unmatched-write"),
         ("eval", "", "not-allowed"),
     ] {
-        let act = Act {
+        let act = RedisRuleInput {
             name: command,
             write: true,
             undeclared: command == "eval",
             identity: &holder,
-            from: Sender::at(std::net::Ipv4Addr::LOCALHOST.into()),
+            from: ClientIdentity::at(std::net::Ipv4Addr::LOCALHOST.into()),
         };
-        let keys = Some(key).filter(|key| !key.is_empty()).map(|key| Key {
+        let keys = Some(key).filter(|key| !key.is_empty()).map(|key| CommandKey {
             name: key.as_bytes(),
             write: true,
         });
-        let mut notes = Notes::default();
+        let mut notes = RedisScratch::default();
         let found = match listener.rules.judge(&act, keys.into_iter(), &mut notes) {
-            Verdict::Refused(denial) => denial.reason.as_str().to_owned(),
-            Verdict::Pass => "passes".into(),
-            Verdict::Fenced => {
+            RedisVerdict::Refused(denial) => denial.reason.as_str().to_owned(),
+            RedisVerdict::Pass => "passes".into(),
+            RedisVerdict::Fenced => {
                 let claims = notes.claims().map(|claim| {
                     let format = listener.rules.format_of(&claim);
                     format!("{}={}", claim.resource, format.show(claim.token.unwrap()))

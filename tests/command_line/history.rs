@@ -91,7 +91,7 @@ fn files_may_be_packed_repeated_prefixed_and_in_any_order() {
 }
 
 #[test]
-fn the_answer_for_a_time_says_how_sure_it_is() {
+fn the_response_for_a_time_says_how_sure_it_is() {
     let log = [raise(1, 1, ""), raise(3, 2, "1"), raise(5, 9, "8")];
     for (time, token, certainty) in [
         ("T00:30Z", None, "unknown"),
@@ -101,9 +101,9 @@ fn the_answer_for_a_time_says_how_sure_it_is() {
         ("T05:00:00.000000Z", Some("9"), "latest"),
         ("T06:00Z", Some("9"), "uncertain"),
     ] {
-        let answer = &history("r", &log, &["--at", &format!("2026-03-17{time}")])["answer"];
-        assert_eq!(answer["token"].as_str(), token, "{time}");
-        assert_eq!(answer["certainty"], certainty, "{time}");
+        let response = &history("r", &log, &["--at", &format!("2026-03-17{time}")])["answer"];
+        assert_eq!(response["token"].as_str(), token, "{time}");
+        assert_eq!(response["certainty"], certainty, "{time}");
     }
 }
 
@@ -124,9 +124,9 @@ fn torn_lines_and_lines_of_other_programs_name_no_holder() {
             "uncertain",
         ),
     ] {
-        let answer = &history("r", &[raise(1, 1, "") + &line], &[])["answer"];
+        let response = &history("r", &[raise(1, 1, "") + &line], &[])["answer"];
         assert_eq!(
-            [&answer["token"], &answer["certainty"]],
+            [&response["token"], &response["certainty"]],
             ["1", certainty],
             "{line}"
         );

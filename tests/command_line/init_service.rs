@@ -110,7 +110,7 @@ fn the_packages_example_is_replaced_and_the_marks_of_its_gate_stay() {
 }
 
 #[test]
-fn a_refusal_names_its_cure_and_changes_nothing() {
+fn a_refusal_names_its_hint_and_changes_nothing() {
     let pki = Pki::new();
     let tls = |folder: &str| format!("{INIT} --tls-cert {folder}/server.pem --tls-key {folder}/server.key");
     let copy = |folder: &str| {
@@ -179,21 +179,21 @@ fn a_refusal_names_its_cure_and_changes_nothing() {
     ];
     let Some(host) = Host::new() else { return };
     let all = "find /etc /var/lib /var/log . -printf '%p %u %m\\n' -type f -exec cksum {} ';'";
-    for (before, init, cure) in table {
+    for (before, init, hint) in table {
         host.clear();
         let refused = host.run(&format!(
             "{before}; OLD=$({all}); {init} && exit 1; diff <(echo \"$OLD\") <({all})"
         ));
-        assert!(refused.is_fine().err.contains(cure), "{cure}: {refused:?}");
+        assert!(refused.is_fine().err.contains(hint), "{hint}: {refused:?}");
     }
 }
 
 fn ask_for_login(mut client: TcpStream) {
     let head = BufReader::new(&client).lines().map_while(Result::ok);
     head.take_while(|line| !line.is_empty()).for_each(drop);
-    let answer =
+    let response =
         "HTTP/1.1 401 No\r\nWWW-Authenticate: Basic\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
-    let _may_have_left = client.write_all(answer.as_bytes());
+    let _may_have_left = client.write_all(response.as_bytes());
 }
 
 #[test]

@@ -152,8 +152,8 @@ fn read_head(socket: &TcpStream) -> String {
 
 fn send(mut socket: TcpStream, page: &Value) {
     let body = page.to_string();
-    let answer = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-    socket.write_all(answer.as_bytes()).unwrap();
+    let response = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    socket.write_all(response.as_bytes()).unwrap();
 }
 
 fn page(names: &[&str], next: Option<&str>) -> Value {

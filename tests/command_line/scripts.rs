@@ -15,9 +15,9 @@ use crate::harness::processes::{is_alive, send_signal};
 #[test]
 fn a_release_needs_a_clean_commit_with_its_tag_and_its_date() {
     let checkout = Checkout::new();
-    let refused = |line: &str, cure: &str| {
+    let refused = |line: &str, hint: &str| {
         let output = checkout.run(line);
-        assert!(output.failed().err.contains(cure), "{line}: {output:?}");
+        assert!(output.failed().err.contains(hint), "{line}: {output:?}");
     };
     let git = format!(
         "{} -c user.name=test -c user.email=test@example.test",

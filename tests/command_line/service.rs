@@ -5,13 +5,13 @@ use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
-use fencegate::observe::{Levels, Metrics, Side, TextFormat};
+use fencegate::observe::{GaugeLevels, Metrics, MetricsFormat, TlsSide};
 use regex::Regex;
 use serde_json::{Value, json};
 
 use super::store_health;
 use crate::harness::backends::installed;
-use crate::harness::gate::{PATIENCE, Setup, program, put, start_with, wait_until};
+use crate::harness::gate::{Setup, TIMEOUT, program, put, start_with, wait_until};
 use crate::harness::pages;
 
 #[test]
@@ -19,7 +19,7 @@ fn systemd_hears_of_the_start_a_refused_reload_and_the_stop() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     let hear = |start: &str| {
         let mut bytes = [0; 512];
         wait_until(start, || {
@@ -89,10 +89,10 @@ fn the_metrics_of_the_alerts_and_the_board_exist() {
     let metrics = Metrics::new();
     let _rules = ["enforce", "observe"].map(|mode| metrics.decisions("l", "r", mode));
     metrics.owner.show();
-    metrics.locks.note("s", None);
+    metrics.locks.record_result("s", None);
     metrics.tls.credentials_in_use("l").set(1);
-    metrics.tls.files("l", Side::Clients).taken(Some(1));
-    let levels = Levels {
+    metrics.tls.files("l", TlsSide::Clients).taken(Some(1));
+    let levels = GaugeLevels {
         in_flight: 0,
         in_doubt: 0,
         fences: 0,
@@ -101,7 +101,7 @@ fn the_metrics_of_the_alerts_and_the_board_exist() {
         dropped_lines: 0,
     };
     let (_stub, gate) = start_with(Setup::default());
-    let text = metrics.text(levels, TextFormat::Prometheus) + &store_health::metrics(&gate);
+    let text = metrics.text(levels, MetricsFormat::Prometheus) + &store_health::metrics(&gate);
     let known: Vec<&str> = text.split([' ', '\n', '{', '}', ',']).collect();
     let used = monitoring("alerts.yaml") + &monitoring("grafana.json").replace('\\', "");
     for name in Regex::new(r#"fencegate_\w+|\w+="\w+""#).unwrap().find_iter(&used) {

@@ -4,7 +4,7 @@
 use std::fs;
 use std::process::Command;
 
-use fencegate::gate::Config;
+use fencegate::gate::GateConfig;
 use fencegate::{protocols, server};
 
 use crate::harness::gate::{self, Conn, Setup, Stub, program, put};
@@ -33,7 +33,7 @@ listeners:
       - { name: all, resource: q, token: { preface: true } }
 "#;
 
-fn parse(text: &str) -> Result<Config, String> {
+fn parse(text: &str) -> Result<GateConfig, String> {
     let environment = |name: &str| (name == "HOME").then(|| "/home/me".to_owned());
     let loaded = protocols::parse("f", text, &environment);
     loaded
@@ -54,7 +54,7 @@ fn assert_same(clean: &str, other: &str) {
     assert_eq!(config.as_json(), clean.as_json(), "{other}");
     assert_eq!(server::compare(&clean, &config), ["nothing differs"], "{other}");
     // What is shown is also what the gate runs with.
-    let values = |config: &Config| {
+    let values = |config: &GateConfig| {
         let listeners = config.listeners.iter().map(|one| &one.listener);
         let listeners: Vec<_> = listeners
             .map(|one| (one.bind, one.upstream.settle_after, one.upstream.url.clone()))
@@ -168,7 +168,7 @@ fn the_same_amount_in_another_unit_is_shown_as_written_and_is_no_change() {
 }
 
 #[test]
-fn a_value_without_one_reading_is_refused_once_and_with_its_cure() {
+fn a_value_without_one_reading_is_refused_once_and_with_its_hint() {
     let (settle, size) = ("settle_after: 60s", "max_header_bytes: 64KiB");
     let (url, endpoints) = (
         "url: \"unix:/home/me/s.sock\"",
@@ -249,11 +249,11 @@ fn a_value_without_one_reading_is_refused_once_and_with_its_cure() {
             "write it as",
         ),
     ];
-    for (pair, values, cure) in table {
+    for (pair, values, hint) in table {
         for value in *values {
             let said = parse(&with(pair, value)).unwrap_err();
             assert!(
-                said.contains(cure) && said.lines().count() == 1,
+                said.contains(hint) && said.lines().count() == 1,
                 "{value}: {said}"
             );
             assert!(!said.contains("hunter2"), "{said}");

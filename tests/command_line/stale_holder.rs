@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::harness::backends::{ACCESS_KEY, Apache, ProgramOutput, S3, SECRET_KEY, free_port, program, run};
 use crate::harness::etcd;
-use crate::harness::gate::{self, Ask, PATIENCE, ask, sessions, wait_until};
+use crate::harness::gate::{self, Ask, TIMEOUT, ask, sessions, wait_until};
 use crate::harness::locks::{PASSWORD, Service, postgres_program};
 use crate::harness::pages;
 use crate::harness::redis::{Client, Server, says};
@@ -326,7 +326,7 @@ fn tcp(file: &str) {
             _ => format!("FENCE orders/1 {token}\n").into_bytes(),
         };
         let mut stream = TcpStream::connect(("127.0.0.1", example.ports[listener])).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         // The gate may have refused the session already.
         let _sent = stream.write_all(&[&opening, format!("SET k {value}\r\nQUIT\r\n").as_bytes()].concat());
         let _reset = std::io::copy(&mut stream, &mut std::io::sink());
@@ -351,11 +351,11 @@ fn cluster(file: &str) {
     );
     let nodes = Regex::new(r"\$\{NODES_CIDR.*?\}:\d+").unwrap();
     let example = Example::of(&nodes.replace_all(&text, &address), &[], &[]);
-    for (token, answer) in [(34, "FENCE OK"), (33, "FENCE REFUSED stale-token")] {
+    for (token, response) in [(34, "FENCE OK"), (33, "FENCE REFUSED stale-token")] {
         let mut stream = TcpStream::connect(("127.0.0.1", example.ports[0])).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         writeln!(stream, "FENCE - {token} TO {address}").unwrap();
-        sessions::reads(&mut stream, answer.as_bytes());
+        sessions::reads(&mut stream, response.as_bytes());
     }
 }
 

@@ -146,9 +146,9 @@ fn each_statement_of_a_long_batch_gets_its_own_answer() {
         send_all(&mut client, &statements);
         for n in 0..=2100 {
             match (n % 700, client.answer()) {
-                (5, answer) => fails(answer, "nowhere"),
-                (6, answer) => assert_eq!(answer, Ok(vec![n.to_string()])),
-                (_, answer) => assert_eq!(answer, Ok(Vec::new())),
+                (5, response) => fails(response, "nowhere"),
+                (6, response) => assert_eq!(response, Ok(vec![n.to_string()])),
+                (_, response) => assert_eq!(response, Ok(Vec::new())),
             }
         }
         assert_eq!(db.writes().len(), 2094);

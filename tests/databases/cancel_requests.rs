@@ -5,7 +5,7 @@ use std::thread;
 
 use crate::databases::client::{CANCEL_REQUEST, opening};
 use crate::databases::database::{BLOCKED, Database, fails, raise};
-use crate::harness::gate::{PATIENCE, wait_until};
+use crate::harness::gate::{TIMEOUT, wait_until};
 use crate::harness::locks::Service;
 use crate::harness::relay::{Relay, Way};
 
@@ -15,7 +15,7 @@ fn pgbouncer_survives_a_statement_that_ends_before_its_request_to_cancel() {
     let gate = db.setup("").start(pooler.port);
     let mut old = db.holder(&gate, 33);
     let lock = db.block(&mut old);
-    relay.hold(Way::Up, PATIENCE);
+    relay.hold(Way::Up, TIMEOUT);
     thread::scope(|scope| {
         scope.spawn(|| raise(&gate, 34));
         wait_until("the request to cancel", || relay.is_holding());
@@ -35,7 +35,7 @@ fn pgbouncer_survives_a_request_of_a_client_that_takes_longer_than_login_timeout
         .start(pooler.port);
     let mut client = db.login(pooler.port).open();
     let _lock = db.block(&mut client);
-    relay.hold(Way::Up, PATIENCE);
+    relay.hold(Way::Up, TIMEOUT);
     wait_until("the request to cancel", || {
         let mut request = db.login(gate.port).connect().unwrap();
         db.refuses(
@@ -83,9 +83,9 @@ fn assert_survives(db: &Database, relay: &Relay, pooler: &Service) {
             .pgbouncer_log()
             .contains("successfully sent cancel request")
     });
-    let answer = db.login(pooler.port).ask("SELECT 1");
+    let response = db.login(pooler.port).ask("SELECT 1");
     assert_is_content(pooler);
-    answer.unwrap();
+    response.unwrap();
 }
 
 /// Newer versions don't exit, but they log a client that has left early.

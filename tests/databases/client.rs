@@ -7,7 +7,7 @@ use std::thread::{self, JoinHandle};
 use postgres_protocol::authentication::md5_hash;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 
-use crate::harness::gate::PATIENCE;
+use crate::harness::gate::TIMEOUT;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Protocol {
@@ -16,7 +16,7 @@ pub enum Protocol {
 }
 
 /// The first column of all rows, or an error as "SQLSTATE text".
-pub type Answer = Result<Vec<String>, String>;
+pub type Response = Result<Vec<String>, String>;
 
 #[derive(Clone, Debug)]
 pub struct Login {
@@ -57,7 +57,7 @@ impl Login {
     }
 
     /// Logs in and runs one statement.
-    pub fn ask(&self, sql: &str) -> Answer {
+    pub fn ask(&self, sql: &str) -> Response {
         self.try_open()?.ask(sql)
     }
 
@@ -69,8 +69,8 @@ impl Login {
 
     pub fn connect(&self) -> Result<Client, String> {
         let stream = TcpStream::connect(("127.0.0.1", self.port)).map_err(|_| CLOSED)?;
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        stream.set_write_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream.set_write_timeout(Some(TIMEOUT)).unwrap();
         stream.set_nodelay(true).unwrap();
         let mut client = Client {
             protocol: self.protocol,
@@ -147,7 +147,7 @@ pub struct Client {
 
 impl Client {
     /// Sends `early` directly behind the password.
-    pub fn log_in(&mut self, login: &Login, early: &[u8]) -> Answer {
+    pub fn log_in(&mut self, login: &Login, early: &[u8]) -> Response {
         if self.protocol == Protocol::Postgres {
             let request = self.write(&login.startup()).until(b'R')?;
             let hash = md5_hash(
@@ -181,7 +181,7 @@ impl Client {
         self.ask(sql).unwrap()
     }
 
-    pub fn ask(&mut self, sql: &str) -> Answer {
+    pub fn ask(&mut self, sql: &str) -> Response {
         self.send(sql).answer()
     }
 
@@ -206,13 +206,13 @@ impl Client {
     }
 
     /// Reads the whole answer to a query.
-    pub fn answer(&mut self) -> Answer {
-        let answer = match self.protocol {
+    pub fn answer(&mut self) -> Response {
+        let response = match self.protocol {
             Protocol::Postgres => self.postgres_answer(),
             Protocol::Mysql => self.mysql_answer(),
         };
         self.sequence = 1;
-        answer
+        response
     }
 
     /// Prepares a statement, and returns the bytes that execute it.
@@ -244,7 +244,7 @@ impl Client {
         Ok(())
     }
 
-    pub fn end_upload(&mut self) -> Answer {
+    pub fn end_upload(&mut self) -> Response {
         let bytes = match self.protocol {
             Protocol::Postgres => message(b'c', ""),
             Protocol::Mysql => self.packets(&[]),
@@ -292,7 +292,7 @@ impl Client {
         }
     }
 
-    fn postgres_answer(&mut self) -> Answer {
+    fn postgres_answer(&mut self) -> Response {
         let mut rows = Vec::new();
         loop {
             match self.message() {
@@ -314,14 +314,14 @@ impl Client {
         self.write(&bytes)
     }
 
-    pub fn change_user(&mut self, login: &Login) -> Answer {
+    pub fn change_user(&mut self, login: &Login) -> Response {
         self.command(0x11, login.credentials(&self.plugin, &self.key, "\x2d\0"))
             .authenticate(login)
     }
 
-    fn authenticate(&mut self, login: &Login) -> Answer {
+    fn authenticate(&mut self, login: &Login) -> Response {
         loop {
-            let answer = match &self.packet()?[..] {
+            let response = match &self.packet()?[..] {
                 [0xfe, switch @ ..] => login.scramble(&text(&switch[..21]), &switch[22..42]),
                 // The server has found the password in its cache.
                 [1, 3] => continue,
@@ -329,7 +329,7 @@ impl Client {
                 [1, 4] => vec![0],
                 _ => break,
             };
-            let bytes = self.packets(&answer);
+            let bytes = self.packets(&response);
             self.write(&bytes);
         }
         self.sequence = 1;
@@ -368,7 +368,7 @@ impl Client {
         }
     }
 
-    fn mysql_answer(&mut self) -> Answer {
+    fn mysql_answer(&mut self) -> Response {
         let mut rows = Vec::new();
         loop {
             let mut last = self.packet()?;

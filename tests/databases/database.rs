@@ -7,7 +7,7 @@ use std::sync::{LazyLock, OnceLock};
 
 use crate::databases::client::{Client, Login, Protocol, text};
 use crate::harness::backends::installed;
-use crate::harness::gate::{Front, Gate, PATIENCE, Pki, Setup, wait_until};
+use crate::harness::gate::{Front, Gate, Pki, Setup, TIMEOUT, wait_until};
 use crate::harness::locks::{PASSWORD, Service, oracle_program, postgres_program, remove_at_exit};
 use crate::harness::relay::Relay;
 
@@ -111,7 +111,7 @@ impl Database {
     }
 
     pub fn relay(&self) -> Relay {
-        Relay::before(self.port, 1, 10 * PATIENCE)
+        Relay::before(self.port, 1, 10 * TIMEOUT)
     }
 
     pub fn login(&self, port: u16) -> Login {

@@ -7,7 +7,7 @@ use crate::databases::database::{BLOCKED, Database, fails, insert, raise};
 use crate::harness::etcd::{Etcd, Forwarder, Mode};
 use crate::harness::gate::dice::Dice;
 use crate::harness::gate::sessions::wait_for_metric;
-use crate::harness::gate::{Gate, PATIENCE, Setup, ask, fences, wait_until, waiting};
+use crate::harness::gate::{Gate, Setup, TIMEOUT, ask, fences, wait_until, waiting};
 use crate::harness::relay::Way;
 
 for_both!(
@@ -20,7 +20,7 @@ for_both!(
     pipeline_has_ended_before_the_new_holder_reads,
     statement_is_stopped_even_if_its_client_has_left,
     client_that_reads_nothing_delays_no_new_holder,
-    lost_answer_keeps_new_holders_out_but_not_the_current_one,
+    lost_response_keeps_new_holders_out_but_not_the_current_one,
     lost_idle_connection_leaves_no_doubt,
     silent_server_leaves_a_doubt_when_a_new_holder_comes,
     killed_gate_keeps_its_mark_and_lets_new_holders_wait,
@@ -28,7 +28,7 @@ for_both!(
     owner_that_loses_etcd_ends_its_transactions,
     wrong_password_raises_nothing,
     statement_directly_behind_the_password_is_fenced,
-    client_that_closes_its_side_still_gets_its_answer,
+    client_that_closes_its_side_still_gets_its_response,
     damaged_messages_neither_stop_the_gate_nor_block_new_holders,
 );
 
@@ -52,7 +52,7 @@ fn new_holder_waits_for_a_commit_on_its_way(db: &Database) {
     let gate = db.setup("").start(relay.port);
     let mut old = db.holder(&gate, 33);
     old.run(&format!("BEGIN; {}", insert(33)));
-    relay.hold_open(Way::Up, 2 * PATIENCE, 1);
+    relay.hold_open(Way::Up, 2 * TIMEOUT, 1);
     old.send("COMMIT");
     wait_until("the COMMIT", || relay.is_holding());
     let new = db.login(gate.port).token(34).spawn();
@@ -62,9 +62,9 @@ fn new_holder_waits_for_a_commit_on_its_way(db: &Database) {
     relay.calm();
     let seen = new.join().unwrap().run("SELECT n FROM writes");
     // The gate's request to cancel can hit the COMMIT.
-    let answer = old.answer();
-    assert!(answer.is_err() || seen == ["33"]);
-    assert!(!answer.is_err_and(|error| error.contains("stale-token")) || seen.is_empty());
+    let response = old.answer();
+    assert!(response.is_err() || seen == ["33"]);
+    assert!(!response.is_err_and(|error| error.contains("stale-token")) || seen.is_empty());
     assert_eq!(db.final_writes().len(), seen.len());
 }
 
@@ -174,7 +174,7 @@ fn client_that_reads_nothing_delays_no_new_holder(db: &Database) {
     old.answer().map(|rows| rows.len()).unwrap_err();
 }
 
-fn lost_answer_keeps_new_holders_out_but_not_the_current_one(db: &Database) {
+fn lost_response_keeps_new_holders_out_but_not_the_current_one(db: &Database) {
     let relay = db.relay();
     let gate = impatient(db.setup(SHORT_DRAIN), relay.port);
     let mut old = db.holder(&gate, 33);
@@ -202,7 +202,7 @@ fn silent_server_leaves_a_doubt_when_a_new_holder_comes(db: &Database) {
     let mut old = db.holder(&gate, 33);
     gate.setup.upstream.push("response_timeout: 2s".into());
     gate.reload();
-    relay.hold_open(Way::Up, 2 * PATIENCE, 1);
+    relay.hold_open(Way::Up, 2 * TIMEOUT, 1);
     old.send(&insert(33));
     wait_until("the statement", || relay.is_holding());
     db.refuses(db.login(gate.port).token(34).try_open(), "draining");
@@ -292,7 +292,7 @@ fn statement_directly_behind_the_password_is_fenced(db: &Database) {
     assert!(db.final_writes().is_empty());
 }
 
-fn client_that_closes_its_side_still_gets_its_answer(db: &Database) {
+fn client_that_closes_its_side_still_gets_its_response(db: &Database) {
     let gate = db.gate();
     let mut client = db.holder(&gate, 33);
     client

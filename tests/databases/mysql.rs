@@ -81,7 +81,7 @@ fn command_is_in_flight_until_its_last_result() {
 }
 
 #[test]
-fn cursors_and_rare_commands_get_the_answers_of_the_server() {
+fn cursors_and_rare_commands_get_the_responses_of_the_server() {
     let db = Database::mariadb_only();
     let gate = db.gate();
     for (token, flags, eof) in [(1, 0, 1), (3, DEPRECATE_EOF, 0)] {

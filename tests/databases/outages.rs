@@ -17,7 +17,7 @@ fn a_server_that_is_down_is_a_lost_connection_only_with_version_2() {
 }
 
 #[test]
-fn a_lost_answer_is_a_lost_connection() {
+fn a_lost_response_is_a_lost_connection() {
     let db = Database::mysql();
     let relay = db.relay();
     let gate = db.setup("").version(2).start(relay.port);
@@ -29,7 +29,7 @@ fn a_lost_answer_is_a_lost_connection() {
 }
 
 #[test]
-fn a_stop_delivers_the_answer_that_it_owes_and_then_only_closes() {
+fn a_stop_delivers_the_response_that_it_owes_and_then_only_closes() {
     let db = Database::mysql();
     let mut gate = db.setup("missing: pass").version(2).start(db.port);
     let mut client = db.login(gate.port).open();

@@ -96,13 +96,13 @@ fn account_with_ed25519_works_for_the_lock_the_gate_and_the_job() {
 }
 
 #[test]
-fn account_with_an_unknown_plugin_gets_an_error_with_its_cure() {
+fn account_with_an_unknown_plugin_gets_an_error_with_its_hint() {
     let server = mariadb_with_plugins("CREATE USER asked IDENTIFIED VIA pam;\nGRANT ALL ON *.* TO asked;\n");
     let gate = with_own_user(database("mysql"), "asked").start(server.port);
-    let cure = "the plugin dialog, which fencegate lacks; use an account with";
-    gate.wait_for_log(cure);
+    let hint = "the plugin dialog, which fencegate lacks; use an account with";
+    gate.wait_for_log(hint);
     let lock = format!("mysql://asked@127.0.0.1:{}/app", server.port);
-    fails(job(&lock, &gate, "me", "true"), cure);
+    fails(job(&lock, &gate, "me", "true"), hint);
 }
 
 #[test]

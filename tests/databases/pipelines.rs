@@ -10,9 +10,9 @@ fn sync() -> Vec<u8> {
 }
 
 #[track_caller]
-fn run(client: &mut Client, bytes: &[u8], answers: usize) {
+fn run(client: &mut Client, bytes: &[u8], responses: usize) {
     client.write(bytes);
-    for _ in 0..answers {
+    for _ in 0..responses {
         client.answer().unwrap();
     }
 }
@@ -52,16 +52,16 @@ fn only_commits_take_round_trips_and_only_without_a_login() {
     ] {
         let gate = setup.start(trips.port);
         let client = &mut db.holder(&gate, 33);
-        for (what, bytes, answers, count) in &pipelines {
+        for (what, bytes, responses, count) in &pipelines {
             trips.are(if has_login { 1 } else { *count }, what, || {
-                run(client, bytes, *answers)
+                run(client, bytes, *responses)
             });
         }
     }
 }
 
 #[test]
-fn pipeline_that_is_held_back_gets_the_answers_of_a_direct_one() {
+fn pipeline_that_is_held_back_gets_the_responses_of_a_direct_one() {
     let db = Database::postgres();
     let gate = db.gate();
     let (one, wrong) = (extended("SELECT 1"), extended("SELECT 1 / n FROM latch"));
@@ -98,12 +98,12 @@ fn pipeline_that_is_held_back_gets_the_answers_of_a_direct_one() {
     for pipeline in pipelines {
         let bytes = [pipeline.concat(), query("SELECT 'the end'")].concat();
         let [direct, through] = [db.direct(), db.holder(&gate, 33)].map(|mut client| {
-            let mut answers = vec![client.write(&bytes).message()];
-            while !matches!(answers.last(), Some(Ok((b'D', row))) if row.ends_with(b"the end")) {
-                answers.push(client.message());
-                assert!(answers.len() < 100, "{answers:?}");
+            let mut responses = vec![client.write(&bytes).message()];
+            while !matches!(responses.last(), Some(Ok((b'D', row))) if row.ends_with(b"the end")) {
+                responses.push(client.message());
+                assert!(responses.len() < 100, "{responses:?}");
             }
-            answers
+            responses
         });
         assert_eq!(through, direct);
     }

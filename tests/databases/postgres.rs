@@ -6,7 +6,7 @@ use crate::databases::client::{
 };
 use crate::databases::database::{BLOCKED, Database, fails, insert, raise};
 use crate::harness::gate::dice::{Dice, rounds, seed};
-use crate::harness::gate::{Gate, PATIENCE, wait_until, waiting};
+use crate::harness::gate::{Gate, TIMEOUT, wait_until, waiting};
 use crate::harness::relay::Way;
 
 #[test]
@@ -154,7 +154,7 @@ fn commit_behind_a_large_result_is_not_reported_as_refused() {
     let relay = db.relay();
     let gate = db.setup("").start(relay.port);
     let mut old = db.holder(&gate, 33);
-    relay.hold_open(Way::Down, 2 * PATIENCE, 1);
+    relay.hold_open(Way::Down, 2 * TIMEOUT, 1);
     old.send(&format!(
         "SELECT repeat('x', 1000) FROM generate_series(1, 300); {}",
         insert(33)
@@ -193,7 +193,7 @@ fn new_holder_waits_for_a_statement_that_ignores_cancel_requests() {
 /// The server skips queries after an error in the extended protocol, and ignores Sync in COPY. If the gate
 /// counts too many open statements, the raise hangs. If it counts too few, the last statement isn't stopped.
 #[test]
-fn any_order_of_messages_gets_the_answers_of_the_server_and_stays_fenced() {
+fn any_order_of_messages_gets_the_responses_of_the_server_and_stays_fenced() {
     let (db, gate) = start();
     let query = |sql| message(b'Q', format!("{sql}\0"));
     let copy = "COPY writes FROM STDIN";
@@ -245,8 +245,8 @@ fn any_order_of_messages_gets_the_answers_of_the_server_and_stays_fenced() {
         let bytes = [&chosen, SYNC, &query("ROLLBACK; SELECT 'end'")].concat();
         let mut client = db.holder(&gate, token);
         assert_eq!(
-            types_of_answers(client.write(&bytes)),
-            types_of_answers(direct.write(&bytes))
+            types_of_responses(client.write(&bytes)),
+            types_of_responses(direct.write(&bytes))
         );
         client.send(BLOCKED);
         db.wait_until_blocked();
@@ -360,7 +360,7 @@ fn start() -> (Database, Gate) {
 }
 
 /// The types of all messages, and the texts of errors, up to a row with the value `end`.
-fn types_of_answers(client: &mut Client) -> String {
+fn types_of_responses(client: &mut Client) -> String {
     let mut types = String::new();
     loop {
         match client.message() {

@@ -5,8 +5,8 @@ mod after_kill;
 mod lost_batches;
 mod other_urls;
 mod own_login;
+mod probe_results;
 mod remote_work;
-mod sightings;
 
 use std::process::Command;
 
@@ -14,7 +14,7 @@ use crate::databases::client::{Client, Login, Protocol, extended, message};
 use crate::databases::database::{Database, PKI, insert, output, raise};
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::sessions::wait_for_metric;
-use crate::harness::gate::{Gate, PATIENCE, Setup, ask, wait_until, waiting};
+use crate::harness::gate::{Gate, Setup, TIMEOUT, ask, wait_until, waiting};
 use crate::harness::locks::{PASSWORD, Service, oracle_program};
 use crate::harness::relay::{Relay, Way};
 
@@ -23,7 +23,7 @@ for_both!(
     lost_statement_is_ended_by_the_gates_user,
     lost_statement_is_ended_by_a_new_transaction,
     statement_of_a_killed_gate_is_ended_and_no_other_session,
-    answer_that_is_lost_while_the_new_holder_waits_needs_no_time,
+    response_that_is_lost_while_the_new_holder_waits_needs_no_time,
     user_without_rights_waits_until_the_session_has_gone,
     late_holder_without_rights_passes_with_a_warning,
     session_that_is_seen_alive_outlasts_settle_after,
@@ -129,11 +129,11 @@ fn session_that_the_gates_user_can_not_see_is_ended_by_a_late_holder(db: &Databa
     assert_eq!(new.run(LATCH), ["0"]);
 }
 
-fn answer_that_is_lost_while_the_new_holder_waits_needs_no_time(db: &Database) {
+fn response_that_is_lost_while_the_new_holder_waits_needs_no_time(db: &Database) {
     let relay = db.relay();
     let gate = db.setup("").upstream("response_timeout: 3s").start(relay.port);
     let mut old = db.holder(&gate, 33);
-    relay.hold_open(Way::Up, 2 * PATIENCE, 1);
+    relay.hold_open(Way::Up, 2 * TIMEOUT, 1);
     old.send(&insert(33));
     wait_until("the statement", || relay.is_holding());
     let seen = db.holder(&gate, 34).run("SELECT n FROM writes");
@@ -248,7 +248,7 @@ fn postgres_transaction_that_looks_for_an_old_session_stays_as_it_was() {
     for (token, (level, first)) in (1..).map(|n| 2 * n).zip(beginnings) {
         let mut old = db.begin(&gate, "a", token);
         old.run(&insert(token));
-        relay.hold_open(Way::Down, 2 * PATIENCE, 1);
+        relay.hold_open(Way::Down, 2 * TIMEOUT, 1);
         old.send("COMMIT");
         wait_until("the answer", || relay.is_holding());
         // Its case opens when the new transaction waits already.

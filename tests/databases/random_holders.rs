@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use crate::databases::client::{Answer, Client};
+use crate::databases::client::{Client, Response};
 use crate::databases::database::{Database, insert};
 use crate::harness::gate::dice::{Dice, rounds, seed};
 use crate::harness::gate::{Gate, wait_until};
@@ -55,15 +55,15 @@ fn what_a_new_holder_reads_is_final_despite_random_faults(db: &Database) {
             "holder {token} missed a late write"
         );
     }
-    for (row, answer) in world.writes.lock().unwrap().iter() {
-        let is_refused = answer
+    for (row, response) in world.writes.lock().unwrap().iter() {
+        let is_refused = response
             .as_ref()
             .is_err_and(|error| error.contains("fencegate: stale-token"));
-        if answer.is_ok() || is_refused {
+        if response.is_ok() || is_refused {
             assert_eq!(
                 rows.binary_search(row).is_ok(),
-                answer.is_ok(),
-                "row {row:x}: {answer:?}"
+                response.is_ok(),
+                "row {row:x}: {response:?}"
             );
         }
     }
@@ -79,7 +79,7 @@ struct World {
     serial: AtomicU64,
     /// Tokens, and how many rows of older holders they saw.
     reads: Mutex<Vec<(u64, usize)>>,
-    writes: Mutex<Vec<(u64, Answer)>>,
+    writes: Mutex<Vec<(u64, Response)>>,
 }
 
 impl World {
@@ -120,16 +120,16 @@ impl World {
             .push((token, count[0].parse().unwrap()));
         for _ in 0..=dice.below(12) {
             let row = token << 32 | self.serial.fetch_add(1, SeqCst);
-            let answer = write(db, &mut client, dice, row);
-            self.writes.lock().unwrap().push((row, answer.clone()));
-            answer?;
+            let response = write(db, &mut client, dice, row);
+            self.writes.lock().unwrap().push((row, response.clone()));
+            response?;
             self.confirmed.fetch_max(token, SeqCst);
         }
         Ok(())
     }
 }
 
-fn write(db: &Database, client: &mut Client, dice: &mut Dice, row: u64) -> Answer {
+fn write(db: &Database, client: &mut Client, dice: &mut Dice, row: u64) -> Response {
     let (sql, pause) = (insert(row), dice.millis(30));
     let slow = format!("SELECT {}({})", db.pick("pg_sleep", "sleep"), pause.as_secs_f32());
     match dice.below(5) {

@@ -5,14 +5,14 @@ use crate::harness::gate::{Gate, Setup};
 use crate::http::merges::{raise_waits, reload_by_signal};
 
 for_both!(
-    lost_answer_settles_by_the_new_settings,
+    lost_response_settles_by_the_new_settings,
     session_ends_if_its_login_would_be_another_one,
     running_statement_counts_under_the_merged_name,
     holder_of_the_merged_name_stops_a_running_statement,
     open_transaction_goes_on_under_the_merged_name,
 );
 
-fn lost_answer_settles_by_the_new_settings(db: &Database) {
+fn lost_response_settles_by_the_new_settings(db: &Database) {
     for is_open in [false, true] {
         let relay = db.relay();
         let mut gate = db.pooled_setup("").settle_after("100ms").start(relay.port);

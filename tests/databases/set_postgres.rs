@@ -54,7 +54,7 @@ fn each_spelling_of_a_plain_set_takes_effect() {
 fn set_that_cannot_take_effect_ends_the_session_before_it_runs() {
     let (db, gate) = start();
     let long = "x".repeat(300_000);
-    for (sql, cure) in [
+    for (sql, hint) in [
         ("SET LOCAL fencegate.token = '33'", "SET LOCAL"),
         ("SELECT 1; SET fencegate.token = '33'", "behind another statement"),
         ("BEGIN; SET fencegate.token = 33", "a query of its own"),
@@ -117,9 +117,9 @@ fn set_that_cannot_take_effect_ends_the_session_before_it_runs() {
         ("SET fencegate.tokn = 33", "does not read fencegate.tokn"),
     ] {
         let mut client = db.holder(&gate, 34);
-        let answer = client.ask(&format!("{sql}; {}", insert(33)));
-        db.refuses(answer.clone(), "not-allowed");
-        fails(answer, cure);
+        let response = client.ask(&format!("{sql}; {}", insert(33)));
+        db.refuses(response.clone(), "not-allowed");
+        fails(response, hint);
         assert!(client.is_closed());
     }
     for value in ["-33", "33, 34", "'x'", "''", &format!("'{}'", &long[..2000])] {

@@ -1,10 +1,10 @@
 //! The real server judges the scanners: in random texts that come in random pieces, they find an assignment
 //! exactly if the server has carried one out.
 
-use fencegate::wire::conversation::{Conversation, Upcoming};
-use fencegate::wire::mysql::{MysqlConversation, MysqlStatements, Reading, packet};
-use fencegate::wire::postgres::{PostgresConversation, PostgresStatements, Value};
-use fencegate::wire::sql::Names;
+use fencegate::wire::conversation::{ClientInput, SqlConversation};
+use fencegate::wire::mysql::{MysqlConversation, MysqlScanResult, MysqlStatements, packet};
+use fencegate::wire::postgres::{AssignedValue, PostgresConversation, PostgresStatements};
+use fencegate::wire::sql::ReservedNames;
 
 use crate::databases::client::message;
 use crate::databases::database::Database;
@@ -52,17 +52,21 @@ fn postgres_scanner_finds_the_value_that_the_server_takes() {
         // The first 8 KiB are read at once.
         let (query, mut found) = (
             message(b'Q', format!("{}{sql}\0", " ".repeat(8187))),
-            Value::Text("before".into()),
+            AssignedValue::Text("before".into()),
         );
         in_pieces(&query, 8192, conversation, &mut dice, |piece, conversation| {
             let mut reading = statements
-                .read(piece, conversation, &Names::default())
+                .read(piece, conversation, &ReservedNames::default())
                 .unwrap()
                 .unwrap();
             found = reading.assignments.pop().map_or(found.clone(), |set| set.value);
         });
         let taken = server.run("SHOW fencegate.token").remove(0);
-        assert_eq!(found, Value::Text(taken.clone().into()), "{conforming}: {sql:?}");
+        assert_eq!(
+            found,
+            AssignedValue::Text(taken.clone().into()),
+            "{conforming}: {sql:?}"
+        );
         tally.count(&sql, taken != "before");
     }
     tally.check();
@@ -114,8 +118,10 @@ fn mysql_scanner_finds_the_variable_that_the_server_sets() {
             conversation,
             &mut dice,
             |piece, conversation| {
-                is_found |= statements.read(piece, conversation, &Names::default()).unwrap()
-                    != Some(Reading::Nothing);
+                is_found |= statements
+                    .read(piece, conversation, &ReservedNames::default())
+                    .unwrap()
+                    != Some(MysqlScanResult::Nothing);
             },
         );
         let is_set = server.run("SELECT @fencegate.token") != ["before"];
@@ -166,7 +172,7 @@ impl Language<'_> {
 }
 
 /// Shows `read` each piece of a message. The first piece has at least `first` bytes.
-fn in_pieces<C: Conversation>(
+fn in_pieces<C: SqlConversation>(
     mut bytes: &[u8],
     first: usize,
     mut conversation: C,
@@ -176,7 +182,7 @@ fn in_pieces<C: Conversation>(
     let mut come = first;
     while !bytes.is_empty() {
         come = bytes.len().min(come + 1 + dice.below(9) as usize);
-        if let Upcoming::Piece(len) = conversation.peek(&bytes[..come]).unwrap() {
+        if let ClientInput::Piece(len) = conversation.peek(&bytes[..come]).unwrap() {
             read(&bytes[..len], &conversation);
             conversation.send(&bytes[..len]);
             (bytes, come) = (&bytes[len..], come - len);

@@ -60,8 +60,8 @@ fn old_holder_is_stopped_over_tls_to_the_server(db: &Database) {
     uploading.begin_upload("33\n").unwrap();
     let _lock = db.block(&mut running);
     db.holder(&gate, 34);
-    for answer in [running.answer(), uploading.end_upload(), paused.ask("COMMIT")] {
-        db.refuses(answer, "stale-token");
+    for response in [running.answer(), uploading.end_upload(), paused.ask("COMMIT")] {
+        db.refuses(response, "stale-token");
     }
     assert!(db.final_writes().is_empty());
 }

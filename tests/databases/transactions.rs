@@ -9,7 +9,7 @@ use crate::databases::database::{BLOCKED, Database, fails, insert};
 use crate::databases::transactions_postgres::batch;
 use crate::harness::gate::dice::{Dice, rounds, seed};
 use crate::harness::gate::sessions::wait_for_metric;
-use crate::harness::gate::{Gate, PATIENCE, Setup, wait_until, waiting};
+use crate::harness::gate::{Gate, Setup, TIMEOUT, wait_until, waiting};
 use crate::harness::relay::Way;
 
 for_both!(
@@ -221,7 +221,7 @@ fn holder_reads_what_an_older_one_has_committed(db: &Database) {
     let gate = db.pooled_setup("").start(relay.port);
     let mut old = db.begin(&gate, "a", 33);
     old.run(&insert(33));
-    relay.hold_open(Way::Up, 10 * PATIENCE, 1);
+    relay.hold_open(Way::Up, 10 * TIMEOUT, 1);
     old.send("COMMIT");
     wait_until("the COMMIT is held", || relay.is_holding());
     let mut new = db.login(gate.port).open();
@@ -407,12 +407,12 @@ fn only_whole_listed_statements_need_no_token(db: &Database) {
         ),
     ];
     for sql in work.concat() {
-        let answer = client.ask(sql);
+        let response = client.ask(sql);
         assert!(
-            answer
+            response
                 .as_ref()
                 .is_err_and(|error| error.contains("missing-token")),
-            "{sql}: {answer:?}"
+            "{sql}: {response:?}"
         );
     }
     db.is_usable(&mut client, 1);

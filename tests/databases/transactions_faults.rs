@@ -3,7 +3,7 @@
 use crate::databases::database::{Database, insert};
 use crate::harness::etcd::{Etcd, Forwarder, Mode};
 use crate::harness::gate::sessions::wait_for_metric;
-use crate::harness::gate::{PATIENCE, Setup, ask, wait_until};
+use crate::harness::gate::{Setup, TIMEOUT, ask, wait_until};
 use crate::harness::relay::Way;
 
 for_both!(
@@ -20,7 +20,7 @@ fn lost_commit_keeps_only_its_own_resource_in_doubt(db: &Database) {
         .upstream("proof: false")
         .start(relay.port);
     let mut old = db.begin(&gate, "a", 33);
-    relay.hold_open(Way::Up, 2 * PATIENCE, 1);
+    relay.hold_open(Way::Up, 2 * TIMEOUT, 1);
     old.send("COMMIT");
     wait_until("the COMMIT", || relay.is_holding());
     relay.cut(1);
@@ -51,7 +51,7 @@ fn silent_server_ends_the_connection_and_leaves_a_doubt(db: &Database) {
         .upstream("proof: false")
         .start(relay.port);
     let mut old = db.begin(&gate, "a", 33);
-    relay.hold_open(Way::Up, 2 * PATIENCE, 1);
+    relay.hold_open(Way::Up, 2 * TIMEOUT, 1);
     old.send("COMMIT");
     wait_until("the COMMIT", || relay.is_holding());
     let mut new = db.login(gate.port).open();

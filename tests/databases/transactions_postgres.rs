@@ -107,11 +107,11 @@ fn prepared_statement_presents_its_parameters_each_time() {
             bind("text", 0, &[b"a", text.as_bytes()]),
             bind("number", 1, &[b"a", &token.to_be_bytes()]),
         ] {
-            let answer = client
+            let response = client
                 .write(&[bind("begin", 0, &[]), values, batch(&[&insert(token)])].concat())
                 .answer();
             assert_eq!(
-                (answer.is_ok(), status(&mut client)),
+                (response.is_ok(), status(&mut client)),
                 (is_current, if is_current { 'T' } else { 'E' })
             );
             assert_eq!(client.write(&batch(&["COMMIT"])).answer().is_ok(), is_current);
@@ -202,11 +202,11 @@ fn raise_breaks_off_a_copy() {
             if is_overtaken {
                 db.begin(&gate, "a", token + 1);
             }
-            let answer = old
+            let response = old
                 .write(&[&message(b'd', "1\n"), &message(b'c', ""), end].concat())
                 .answer();
             assert_eq!(
-                answer.is_err_and(|error| error.contains("stale-token")),
+                response.is_err_and(|error| error.contains("stale-token")),
                 is_overtaken
             );
             assert_eq!(old.ask("COMMIT").is_err(), is_overtaken);

@@ -10,7 +10,7 @@ for_both!(
     list_needs_an_enforcing_rule_whose_clients_name_resources,
     guard_is_turned_off_for_one_transaction_only,
     hibernate_lists_sequences_without_a_token,
-    counter_for_each_order_gets_a_warning_with_its_cure,
+    counter_for_each_order_gets_a_warning_with_its_hint,
 );
 
 /// The statements with which the libraries begin a transaction.
@@ -120,7 +120,7 @@ fn hibernate_lists_sequences_without_a_token(db: &Database) {
     assert!(listed.is_empty());
 }
 
-fn counter_for_each_order_gets_a_warning_with_its_cure(db: &Database) {
+fn counter_for_each_order_gets_a_warning_with_its_hint(db: &Database) {
     let gate = db.pooled_setup("forget_after: 1h").start(db.port);
     db.begin(&gate, "order/1", 1);
     assert!(warnings(&gate).is_empty());

@@ -3,12 +3,12 @@
 use crate::databases::client::Client;
 use crate::databases::database::{BLOCKED, Database, insert};
 use crate::databases::proof::with_user;
-use crate::harness::gate::{Gate, PATIENCE, Setup, wait_until};
+use crate::harness::gate::{Gate, Setup, TIMEOUT, wait_until};
 use crate::harness::relay::Way;
 use crate::http::all_active::admin;
 
 for_both!(
-    committed_write_without_a_fence_is_unknown_if_its_answer_is_lost,
+    committed_write_without_a_fence_is_unknown_if_its_response_is_lost,
     running_write_without_a_fence_is_unknown_after_a_stop,
     procedure_that_has_committed_a_part_is_unknown_after_a_stop,
     reset_invites_a_retry_only_if_the_transaction_is_surely_aborted,
@@ -29,7 +29,7 @@ fn impatient_gate(db: &Database, setup: Setup) -> Gate {
         .start(db.port)
 }
 
-fn committed_write_without_a_fence_is_unknown_if_its_answer_is_lost(db: &Database) {
+fn committed_write_without_a_fence_is_unknown_if_its_response_is_lost(db: &Database) {
     for setup in without_fences(db) {
         let relay = db.relay();
         let gate = setup.start(relay.port);
@@ -40,7 +40,7 @@ fn committed_write_without_a_fence_is_unknown_if_its_answer_is_lost(db: &Databas
             for sql in earlier {
                 client.run(sql);
             }
-            relay.hold_open(Way::Down, 2 * PATIENCE, 1);
+            relay.hold_open(Way::Down, 2 * TIMEOUT, 1);
             client.send(last);
             wait_until("the row", || db.writes().len() > rows);
             relay.cut(1);

@@ -20,7 +20,7 @@ fn a_request_that_is_let_through_has_one_reading() {
 }
 
 #[test]
-fn an_answer_that_is_let_through_has_one_reading() {
+fn a_response_that_is_let_through_has_one_reading() {
     run("codec_response", checks::codec_response::check, 4 * MUTATIONS);
 }
 

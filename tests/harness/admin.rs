@@ -19,17 +19,17 @@ use super::preload::failing_disk_library;
 use super::processes::send_signal;
 
 /// Every wait ends after this time, so that a test that hangs fails. All steps of these tests are faster.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A complete answer.
 #[derive(Debug)]
-pub struct Answer {
+pub struct Response {
     pub status: u16,
     pub head: String,
     pub body: String,
 }
 
-impl Answer {
+impl Response {
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
@@ -73,7 +73,7 @@ impl Backend {
 
     /// Waits until the head of a request to this path has arrived.
     pub fn wait_for(&self, path: &str) {
-        while self.arrived.recv_timeout(PATIENCE).expect("no request arrived") != path {}
+        while self.arrived.recv_timeout(TIMEOUT).expect("no request arrived") != path {}
     }
 }
 
@@ -93,8 +93,8 @@ fn answer_requests(
         if request.target.contains("slow") && released.lock().unwrap().recv().is_err() {
             return;
         }
-        let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
-        if stream.write_all(answer).is_err() {
+        let response = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
+        if stream.write_all(response).is_err() {
             return;
         }
     }
@@ -108,7 +108,7 @@ pub struct Connection {
 impl Connection {
     pub fn open(address: SocketAddr) -> Connection {
         let mut conn = Conn::of(TcpStream::connect(address).unwrap());
-        conn.patience(PATIENCE);
+        conn.timeout(TIMEOUT);
         Connection { conn }
     }
 
@@ -125,16 +125,16 @@ impl Connection {
         self.conn.send([head.as_bytes(), body].concat());
     }
 
-    pub fn answer(&mut self) -> Answer {
+    pub fn answer(&mut self) -> Response {
         let reply = self.conn.reply();
-        Answer {
+        Response {
             status: reply.status,
             head: reply.head,
             body: String::from_utf8_lossy(&reply.body).into_owned(),
         }
     }
 
-    pub fn ask(&mut self, method: &str, path: &str, fields: &[(&str, &str)], body: &str) -> Answer {
+    pub fn ask(&mut self, method: &str, path: &str, fields: &[(&str, &str)], body: &str) -> Response {
         self.send(method, path, fields, body.len(), body.as_bytes());
         self.answer()
     }
@@ -213,16 +213,16 @@ impl Gate {
         self.wait_until_ready();
     }
 
-    pub fn get(&self, path: &str) -> Answer {
+    pub fn get(&self, path: &str) -> Response {
         Connection::open(self.admin).ask("GET", path, &[], "")
     }
 
-    pub fn post(&self, path: &str, body: &Value) -> Answer {
+    pub fn post(&self, path: &str, body: &Value) -> Response {
         let kind = [("Content-Type", "application/json")];
         Connection::open(self.admin).ask("POST", path, &kind, &body.to_string())
     }
 
-    pub fn put(&self, path: &str, token: &str) -> Answer {
+    pub fn put(&self, path: &str, token: &str) -> Response {
         Connection::open(self.listen).ask("PUT", path, &[("Fencing-Token", token)], "text")
     }
 
@@ -234,14 +234,14 @@ impl Gate {
     /// Reads the fence again and again until `wanted` accepts it.
     #[track_caller]
     pub fn wait_for_fence(&self, encoded: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-        poll("a state of the fence", PATIENCE, || {
+        poll("a state of the fence", TIMEOUT, || {
             Some(self.fence(encoded)).filter(&wanted)
         })
     }
 
     /// Waits until `/readyz` reports this state of the store.
     pub fn wait_for_store(&self, state: &str) {
-        poll(state, PATIENCE, || {
+        poll(state, TIMEOUT, || {
             (self.get("/readyz").json()["store"] == state).then_some(())
         });
     }

@@ -96,8 +96,8 @@ pub fn wait_for_upstream(gate: &Gate, state: &str, port: Option<u16>, words: &st
     let server = Value::from(port.map(|port| format!("tcp://127.0.0.1:{port}")));
     wait_until(&format!("{state} at {server} with {words:?}"), || {
         let found = Conn::open(gate.admin).send(STATUS).reply().json()["listeners"][0].clone();
-        let trouble = found["trouble"].as_str().unwrap_or_default();
-        found["state"] == state && found["server"] == server && trouble.contains(words)
+        let error = found["trouble"].as_str().unwrap_or_default();
+        found["state"] == state && found["server"] == server && error.contains(words)
     });
 }
 

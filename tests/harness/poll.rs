@@ -12,14 +12,14 @@ pub const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// Calls `attempt` until it succeeds, or returns its last error. The pauses grow, because an attempt often costs a
 /// request or a process.
 pub fn retry<T, E>(
-    patience: Duration,
+    timeout: Duration,
     pause_max: Duration,
     mut attempt: impl FnMut() -> Result<T, E>,
 ) -> Result<T, E> {
     let began = Instant::now();
     loop {
         // Only an attempt that began after the end counts as the last one.
-        let is_last = began.elapsed() >= patience;
+        let is_last = began.elapsed() >= timeout;
         let result = attempt();
         if result.is_ok() || is_last {
             return result;
@@ -29,14 +29,14 @@ pub fn retry<T, E>(
 }
 
 #[must_use]
-pub fn becomes_true(patience: Duration, pause_max: Duration, mut is: impl FnMut() -> bool) -> bool {
-    retry(patience, pause_max, || is().then_some(()).ok_or(())).is_ok()
+pub fn becomes_true(timeout: Duration, pause_max: Duration, mut is: impl FnMut() -> bool) -> bool {
+    retry(timeout, pause_max, || is().then_some(()).ok_or(())).is_ok()
 }
 
 /// Calls `look` until it returns a value.
 #[track_caller]
-pub fn poll<T>(what: &str, patience: Duration, mut look: impl FnMut() -> Option<T>) -> T {
-    match retry(patience, PAUSE_MAX, || look().ok_or(())) {
+pub fn poll<T>(what: &str, timeout: Duration, mut look: impl FnMut() -> Option<T>) -> T {
+    match retry(timeout, PAUSE_MAX, || look().ok_or(())) {
         Ok(seen) => seen,
         Err(()) => panic!("waited for {what} in vain"),
     }
@@ -49,13 +49,8 @@ pub fn wait_for_start(server: &str, mut is_ready: impl FnMut() -> bool) {
 
 /// `describe` names the server for a failure, and can add its log.
 #[track_caller]
-pub fn wait_until_listening(
-    server: &mut Child,
-    port: u16,
-    patience: Duration,
-    describe: impl Fn() -> String,
-) {
-    let listens = becomes_true(patience, Duration::from_millis(10), || {
+pub fn wait_until_listening(server: &mut Child, port: u16, timeout: Duration, describe: impl Fn() -> String) {
+    let listens = becomes_true(timeout, Duration::from_millis(10), || {
         assert_eq!(server.try_wait().unwrap(), None, "ended: {}", describe());
         TcpStream::connect(("127.0.0.1", port)).is_ok()
     });

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 pub use crate::harness::gate::{fences, waiting};
 
 use crate::harness::backends::{free_port, installed, run};
-use crate::harness::gate::{Front, Gate, PATIENCE, Pki, Setup, wait_until};
+use crate::harness::gate::{Front, Gate, Pki, Setup, TIMEOUT, wait_until};
 use crate::harness::poll::wait_for_start;
 use crate::harness::processes::send_signal;
 use crate::harness::programs::{chosen_server, has_from_conda};
@@ -181,7 +181,7 @@ pub struct Client {
 impl Client {
     pub fn of(port: u16) -> Client {
         let socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         socket.set_nodelay(true).unwrap();
         Client {
             reader: BufReader::new(socket),
@@ -222,8 +222,8 @@ impl Client {
         self.reader.get_ref().try_clone().unwrap()
     }
 
-    pub fn give_up_sending_after(&self, patience: Duration) {
-        self.reader.get_ref().set_write_timeout(Some(patience)).unwrap();
+    pub fn give_up_sending_after(&self, timeout: Duration) {
+        self.reader.get_ref().set_write_timeout(Some(timeout)).unwrap();
     }
 
     /// Sends several commands in one write.

@@ -369,15 +369,15 @@ fn is_reset(stream: &TcpStream) -> bool {
 }
 
 /// Waits for this time for an error or the end of the connection, and returns the events of `poll`.
-fn look(stream: &TcpStream, patience: Duration) -> libc::c_short {
+fn look(stream: &TcpStream, timeout: Duration) -> libc::c_short {
     let mut poll = libc::pollfd {
         fd: stream.as_raw_fd(),
         events: 0,
         revents: 0,
     };
-    let patience = libc::c_int::try_from(patience.as_millis()).unwrap();
+    let timeout = libc::c_int::try_from(timeout.as_millis()).unwrap();
     // SAFETY: `poll` is one entry, and outlives the call.
-    unsafe { libc::poll(&raw mut poll, 1, patience) };
+    unsafe { libc::poll(&raw mut poll, 1, timeout) };
     poll.revents
 }
 

@@ -100,7 +100,7 @@ fn relay(caller: TcpStream, server: u16, shared: Arc<Shared>) -> io::Result<()> 
     let (mut to_server, mut to_caller) = (server.try_clone()?, caller.try_clone()?);
     // A server may speak first.
     let asked = Arc::new(AtomicU64::new(shared.answered.load(SeqCst) + 1));
-    let (depth, for_requests, for_answers) = (Arc::clone(&asked), Arc::clone(&shared), Arc::clone(&shared));
+    let (depth, for_requests, for_responses) = (Arc::clone(&asked), Arc::clone(&shared), Arc::clone(&shared));
     thread::spawn(move || {
         for bytes in pieces(caller) {
             depth.store(for_requests.answered.load(SeqCst) + 1, SeqCst);
@@ -111,7 +111,7 @@ fn relay(caller: TcpStream, server: u16, shared: Arc<Shared>) -> io::Result<()> 
     let (hold, held) = channel();
     thread::spawn(move || {
         pieces(server).try_for_each(|bytes| {
-            let due = Instant::now() + Duration::from_millis(for_answers.hold_ms.load(SeqCst));
+            let due = Instant::now() + Duration::from_millis(for_responses.hold_ms.load(SeqCst));
             hold.send((due, asked.load(SeqCst), bytes))
         })
     });

@@ -31,7 +31,7 @@ pub(super) fn start(setup: Setup, stub: &Stub) -> Gate {
     gate
 }
 
-pub(super) fn crew<const N: usize>(change: impl Fn(Setup) -> Setup) -> (Etcd, Stub, [Gate; N]) {
+pub(super) fn group<const N: usize>(change: impl Fn(Setup) -> Setup) -> (Etcd, Stub, [Gate; N]) {
     let (etcd, stub) = (Etcd::one(), Stub::start());
     let gates = [(); N].map(|()| start(change(setup(&etcd.endpoints(), "all", CALM)), &stub));
     (etcd, stub, gates)
@@ -60,7 +60,7 @@ pub fn admin(gate: &Gate, method: &str, path: &str, body: &str) -> Reply {
 
 #[test]
 fn each_gate_serves_each_holder_and_the_present_token_costs_no_write_to_etcd() {
-    let (etcd, stub, gates) = crew::<3>(|setup| setup);
+    let (etcd, stub, gates) = group::<3>(|setup| setup);
     for token in 1..=12 {
         for turn in 0..3 {
             gates[(token as usize + turn) % 3]
@@ -82,7 +82,7 @@ fn each_gate_serves_each_holder_and_the_present_token_costs_no_write_to_etcd() {
 
 #[test]
 fn a_lone_raise_is_one_transaction_and_a_join_keeps_the_largest_step() {
-    let (etcd, _stub, [mut gate]) = crew::<1>(|setup| Setup {
+    let (etcd, _stub, [mut gate]) = group::<1>(|setup| Setup {
         rules: RULE.replace("Fencing-Token", "Fencing-Token, max_step: 10"),
         ..setup
     });
@@ -112,7 +112,7 @@ fn a_lone_raise_is_one_transaction_and_a_join_keeps_the_largest_step() {
 
 #[test]
 fn a_raise_waits_for_the_writes_of_another_gate_and_cuts_its_uploads() {
-    let (_etcd, stub, [one, two, three]) = crew(|setup| setup);
+    let (_etcd, stub, [one, two, three]) = group(|setup| setup);
     let slow = put("/orders/1", 5).field("x-stub-hold", "slow").spawn(one.port);
     stub.wait_for_head(5);
     let mut upload = Conn::open(one.port);
@@ -135,7 +135,7 @@ fn a_raise_waits_for_the_writes_of_another_gate_and_cuts_its_uploads() {
 
 #[test]
 fn the_others_refuse_the_old_token_while_the_raising_gate_still_drains() {
-    let (_etcd, stub, [one, two]) = crew(|setup| setup);
+    let (_etcd, stub, [one, two]) = group(|setup| setup);
     two.send(put("/orders/1", 5)).is_ok();
     let slow = put("/orders/1", 5).field("x-stub-hold", "slow").spawn(one.port);
     stub.wait(|state| state.arrived.len() == 2);
@@ -203,12 +203,12 @@ fn a_gate_that_was_retired_by_mistake_ends_the_wait_for_itself_when_it_is_back()
 }
 
 #[test]
-fn without_etcd_holders_go_on_where_the_gate_has_joined_and_a_lost_answer_leaves_nothing_behind() {
+fn without_etcd_holders_go_on_where_the_gate_has_joined_and_a_lost_response_leaves_nothing_behind() {
     let (etcd, stub) = (Etcd::one(), Stub::start());
     let network = Forwarder::before(port_of(&etcd.endpoint(0)));
     let gate = start(setup(&[network.endpoint()], "all", 60), &stub);
     gate.send(put("/orders/1", 5)).is_ok();
-    network.set(Mode::HoldAnswers);
+    network.set(Mode::HoldResponses);
     gate.send(put("/other/1", 1)).is(503, "store-unavailable");
     gate.send(put("/orders/1", 5)).is_ok();
     assert!(
@@ -225,7 +225,7 @@ fn without_etcd_holders_go_on_where_the_gate_has_joined_and_a_lost_answer_leaves
 
 #[test]
 fn a_reset_at_any_gate_waits_for_the_others_and_is_recorded_once() {
-    let (_etcd, stub, [one, two]) = crew(|setup| setup);
+    let (_etcd, stub, [one, two]) = group(|setup| setup);
     let slow = put("/orders/1", 50).field("x-stub-hold", "slow").spawn(one.port);
     stub.wait_for_head(50);
     let order = r#"{"resource":"bucket/orders","token":"3","reason":"a new lock","timeout":"20s"}"#;
@@ -250,7 +250,7 @@ fn a_reset_at_any_gate_waits_for_the_others_and_is_recorded_once() {
 
 #[test]
 fn a_raise_waits_for_writes_without_a_token_at_another_gate() {
-    let (_etcd, stub, [one, two]) = crew(|setup| Setup {
+    let (_etcd, stub, [one, two]) = group(|setup| Setup {
         rules: rule_with(RULE, "missing: pass_until_fenced"),
         ..setup
     });
@@ -272,7 +272,7 @@ fn a_raise_waits_for_writes_without_a_token_at_another_gate() {
 
 #[test]
 fn an_idle_resource_is_left_and_then_forgotten_below_a_floor_for_all_gates() {
-    let (etcd, _stub, [one, two]) = crew(|setup| Setup {
+    let (etcd, _stub, [one, two]) = group(|setup| Setup {
         rules: rule_with(RULE, "forget_after: 1s"),
         ..setup
     });

@@ -1,13 +1,13 @@
 //! What a join costs one of several active gates, and what it leaves in etcd.
 
-use super::all_active::{CALM, PREFIX, admin, count, crew, insist, setup, start};
+use super::all_active::{CALM, PREFIX, admin, count, group, insist, setup, start};
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::{RULE, Setup, Stub, ask, put, rule_with, wait_until};
 
 #[test]
 fn a_gate_that_has_only_refused_leaves_no_use_and_its_crash_costs_no_wait() {
     let rules = RULE.replace("Fencing-Token", "Fencing-Token, max_step: 10");
-    let (etcd, _stub, [mut refusing, other]) = crew(|setup| Setup {
+    let (etcd, _stub, [mut refusing, other]) = group(|setup| Setup {
         rules: rule_with(&rules, "missing: pass_until_fenced"),
         ..setup.settle_after("10m")
     });
@@ -49,7 +49,7 @@ fn neither_a_floor_nor_a_mark_of_the_other_mode_gives_a_refusing_gate_a_use() {
 
 #[test]
 fn a_refusal_holds_up_no_holder_and_does_not_outlast_a_reset() {
-    let (_etcd, _stub, [one, two]) = crew(|setup| setup);
+    let (_etcd, _stub, [one, two]) = group(|setup| setup);
     for (folder, token) in [("raised", 51), ("same", 50), ("reset", 3)] {
         let target = format!("/{folder}/1");
         one.send(put(&target, 50)).is_ok();
@@ -64,7 +64,7 @@ fn a_refusal_holds_up_no_holder_and_does_not_outlast_a_reset() {
 
 #[test]
 fn a_new_holder_at_another_gate_wants_the_resource_with_its_first_transaction() {
-    let (etcd, stub, [one, two]) = crew(|setup| setup);
+    let (etcd, stub, [one, two]) = group(|setup| setup);
     let slow = put("/orders/1", 5).field("x-stub-hold", "slow").spawn(one.port);
     stub.wait_for_head(5);
     let before = etcd.control().revision();
@@ -86,7 +86,7 @@ fn a_new_holder_at_another_gate_wants_the_resource_with_its_first_transaction() 
 #[test]
 fn each_raise_counts_as_one_at_whichever_gate_it_comes() {
     for rules in [RULE.to_owned(), rule_with(RULE, "forget_after: 1h")] {
-        let (_etcd, _stub, gates) = crew::<2>(|setup| Setup {
+        let (_etcd, _stub, gates) = group::<2>(|setup| Setup {
             rules: rules.clone(),
             ..setup
         });

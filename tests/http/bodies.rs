@@ -57,7 +57,7 @@ fn an_upload_that_is_never_short_of_bytes_is_cut_too() {
         sender.send(()).unwrap();
         while upload.try_send(&piece).is_ok() {}
     });
-    received.recv_timeout(gate::PATIENCE).unwrap();
+    received.recv_timeout(gate::TIMEOUT).unwrap();
     gate.send(ask("DELETE", "/orders/1").token(34)).is_ok();
     // The gate reads a part of the rest, and then closes.
     gate.wait_for_log("stale-token");
@@ -83,7 +83,7 @@ fn the_last_piece_alone_is_held_back() {
         .send(head("PUT", "/orders/1", Some(33), Some(100), &[]))
         .send([b'x'; 99]);
     received
-        .recv_timeout(gate::PATIENCE)
+        .recv_timeout(gate::TIMEOUT)
         .expect("all bytes but the last must arrive");
     upload.send("x");
     upload.reply().is_ok();
@@ -130,7 +130,7 @@ fn a_large_write_is_in_flight_from_its_last_byte_on() {
         .token(33)
         .body(pattern(1 << 20))
         .spawn(gate.port);
-    let mut unanswered = received.recv_timeout(gate::PATIENCE).unwrap();
+    let mut unanswered = received.recv_timeout(gate::TIMEOUT).unwrap();
     let new = ask("DELETE", "/orders/1").token(34).spawn(gate.port);
     gate::wait_until("the raise", || gate::waiting(&gate) == 1);
     assert_eq!(gate::fences(&gate)[0]["in_flight"], 1);
@@ -144,12 +144,12 @@ fn a_large_write_is_in_flight_from_its_last_byte_on() {
 #[test]
 fn large_chunks_arrive_whole_also_after_other_clients_have_left_in_them() {
     let body = pattern(9_000_001);
-    let mut answer = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec();
+    let mut response = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec();
     for chunk in body.chunks(700_000).chain([&[][..]]) {
-        answer.extend([format!("{:x}\r\n", chunk.len()).as_bytes(), chunk, b"\r\n"].concat());
+        response.extend([format!("{:x}\r\n", chunk.len()).as_bytes(), chunk, b"\r\n"].concat());
     }
     let backend = RawBackend::start(move |_, mut reader, mut writer| {
-        while matches!(read_head(&mut reader), Ok(Some(_))) && writer.write_all(&answer).is_ok() {}
+        while matches!(read_head(&mut reader), Ok(Some(_))) && writer.write_all(&response).is_ok() {}
     });
     let gate = long_settle_after().start(backend.port);
     for version in ["1.1", "1.0", "1.1", "1.0"] {
@@ -221,13 +221,13 @@ fn pausing_backend() -> (u16, std::sync::mpsc::Sender<()>) {
             let mut reader = std::io::BufReader::with_capacity(8192, stream.try_clone().unwrap());
             let mut writer = stream;
             while let Ok(Some(request)) = read_head(&mut reader) {
-                resumed.recv_timeout(gate::PATIENCE).unwrap();
+                resumed.recv_timeout(gate::TIMEOUT).unwrap();
                 let body = gate::read_rest(&mut reader, &request).unwrap();
-                let answer = format!(
+                let response = format!(
                     "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nGot: {}\r\n\r\n",
                     body.len()
                 );
-                writer.write_all(answer.as_bytes()).unwrap();
+                writer.write_all(response.as_bytes()).unwrap();
             }
         }
     });
@@ -370,11 +370,11 @@ fn an_urgent_byte_does_not_end_a_large_body() {
     client
         .write_all(b"GET /orders/1 HTTP/1.0\r\nHost: h\r\n\r\n")
         .unwrap();
-    let mut answer = vec![0];
-    client.read_exact(&mut answer).unwrap();
+    let mut response = vec![0];
+    client.read_exact(&mut response).unwrap();
     go_on.send(()).unwrap();
-    client.read_to_end(&mut answer).unwrap();
-    assert!(answer.ends_with(&pattern(100_000)));
+    client.read_to_end(&mut response).unwrap();
+    assert!(response.ends_with(&pattern(100_000)));
 }
 
 #[test]

@@ -145,7 +145,7 @@ fn killed_after_the_commit_point_the_write_comes_before_the_next_holders() {
 }
 
 #[test]
-fn killed_after_the_answer_a_raise_waits_and_the_same_token_does_not() {
+fn killed_after_the_response_a_raise_waits_and_the_same_token_does_not() {
     let (_stub, mut gate) = settling("8s");
     gate.send(put("/orders/1", 33)).is_ok();
     gate.kill();

@@ -254,6 +254,6 @@ fn a_cookie_in_a_trailer_is_removed() {
     client
         .write_all(b"GET /b/k HTTP/1.1\r\nHost: a\r\nTE: trailers\r\nConnection: close\r\n\r\n")
         .unwrap();
-    let answer = std::io::read_to_string(client).unwrap();
-    assert!(answer.ends_with("\r\n0\r\nSum: 7\r\n\r\n"), "{answer}");
+    let response = std::io::read_to_string(client).unwrap();
+    assert!(response.ends_with("\r\n0\r\nSum: 7\r\n\r\n"), "{response}");
 }

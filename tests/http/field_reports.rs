@@ -67,7 +67,7 @@ fn fields_that_are_often_signed_arrive_byte_for_byte() {
         lines.join("\r\n")
     ));
     conn.reply().is_ok();
-    let (request, body) = received.recv_timeout(gate::PATIENCE).unwrap();
+    let (request, body) = received.recv_timeout(gate::TIMEOUT).unwrap();
     assert_eq!(request.lines[1..], lines);
     assert_eq!(body, b"hello");
 }
@@ -85,7 +85,7 @@ fn an_aws_chunked_body_stays_as_it_is_also_within_chunks() {
             .body(body);
         ask.chunked = chunked;
         gate.send(ask).is_ok();
-        let (request, arrived) = received.recv_timeout(gate::PATIENCE).unwrap();
+        let (request, arrived) = received.recv_timeout(gate::TIMEOUT).unwrap();
         assert_eq!(arrived, body);
         assert_eq!(request.field("content-encoding"), Some("aws-chunked"));
     }
@@ -100,17 +100,17 @@ fn the_stores_own_errors_are_relayed_whole_and_asked_for_once() {
         "403 Forbidden",
         "412 Failed",
     ] {
-        let answer = format!(
+        let response = format!(
             "HTTP/1.1 {status}\r\nContent-Type: application/xml\r\nRetry-After: 7\r\n\
              Content-Length: 35\r\n\r\n<Error><Code>SlowDown</Code></Error"
         );
-        let (backend, received) = RawBackend::answering(answer.clone());
+        let (backend, received) = RawBackend::answering(response.clone());
         let gate = Setup::default().start(backend.port);
         for method in ["PUT", "POST", "DELETE"] {
             let reply = gate.send(ask(method, "/orders/1").token(1).body("v"));
             let relayed = format!("{}\r\n\r\n{}", reply.head, String::from_utf8(reply.body).unwrap());
-            assert_eq!(relayed, answer);
-            received.recv_timeout(gate::PATIENCE).unwrap();
+            assert_eq!(relayed, response);
+            received.recv_timeout(gate::TIMEOUT).unwrap();
         }
         assert!(
             received.try_recv().is_err(),
@@ -123,16 +123,16 @@ fn the_stores_own_errors_are_relayed_whole_and_asked_for_once() {
 
 #[test]
 fn large_cookies_and_many_fields_pass_and_what_is_too_much_is_said_so() {
-    let mut answer = String::from("HTTP/1.1 200 OK\r\n");
-    (0..130).for_each(|number| answer += &format!("X-{number}: {number}\r\n"));
-    let (backend, received) = RawBackend::answering(answer + "Content-Length: 0\r\n\r\n");
+    let mut response = String::from("HTTP/1.1 200 OK\r\n");
+    (0..130).for_each(|number| response += &format!("X-{number}: {number}\r\n"));
+    let (backend, received) = RawBackend::answering(response + "Content-Length: 0\r\n\r\n");
     let gate = Setup::default().start(backend.port);
     let mut ask = put("/orders/1", 1).field("Cookie", "c".repeat(50_000));
     for number in 0..150 {
         ask = ask.field(&format!("x-amz-meta-{number}"), number);
     }
     assert_eq!(gate.send(ask).is_ok().head.lines().count(), 132);
-    let (request, _) = received.recv_timeout(gate::PATIENCE).unwrap();
+    let (request, _) = received.recv_timeout(gate::TIMEOUT).unwrap();
     assert_eq!(request.field("cookie").map(str::len), Some(50_000));
     assert_eq!(request.field("x-amz-meta-149"), Some("149"));
     gate.send(put("/orders/1", 1).field("Cookie", "c".repeat(70_000)))
@@ -140,13 +140,13 @@ fn large_cookies_and_many_fields_pass_and_what_is_too_much_is_said_so() {
 }
 
 #[test]
-fn an_answer_whose_head_is_too_large_is_a_502() {
+fn a_response_whose_head_is_too_large_is_a_502() {
     // In the first case, the head's end comes in the same read that exceeds the limit. In the second, much
     // later.
     for size in [256 * 1024 + 1, 400_000] {
         let frame = "HTTP/1.1 200 OK\r\nX: \r\n\r\n".len();
-        let answer = format!("HTTP/1.1 200 OK\r\nX: {}\r\n\r\n", "x".repeat(size - frame));
-        let (backend, _received) = RawBackend::answering(answer);
+        let response = format!("HTTP/1.1 200 OK\r\nX: {}\r\n\r\n", "x".repeat(size - frame));
+        let (backend, _received) = RawBackend::answering(response);
         let gate = Setup::default().start(backend.port);
         gate.send(put("/orders/1", 1)).is(502, "upstream-failed");
     }
@@ -207,7 +207,7 @@ fn an_image_is_pushed_and_its_tag_alone_is_fenced() {
         let reply = gate.send(ask);
         assert_eq!((reply.status, reply.reason()), (202, ""));
         assert!(reply.head.contains(location), "{}", reply.head);
-        let (request, _) = received.recv_timeout(gate::PATIENCE).unwrap();
+        let (request, _) = received.recv_timeout(gate::TIMEOUT).unwrap();
         assert_eq!(request.lines[0], format!("{method} {target} HTTP/1.1"));
         assert_eq!(request.field("x-forwarded-proto"), Some("http"));
     }
@@ -272,16 +272,16 @@ fn a_backend_at_an_ipv6_address_is_reached_and_host_keeps_its_brackets() {
     let gate = setup.start(port);
     assert!(gate.log().contains(&format!("[::1]:{port}")), "{}", gate.log());
     let mut client = TcpStream::connect(("::1", gate.port)).unwrap();
-    client.set_read_timeout(Some(gate::PATIENCE)).unwrap();
+    client.set_read_timeout(Some(gate::TIMEOUT)).unwrap();
     client
         .write_all(
             b"PUT /orders/1 HTTP/1.1\r\nHost: [::1]:8080\r\nFencing-Token: 1\r\nConnection: close\r\n\
              Content-Length: 0\r\n\r\n",
         )
         .unwrap();
-    let mut answer = String::new();
-    client.read_to_string(&mut answer).unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200 OK"), "{answer}");
+    let mut response = String::new();
+    client.read_to_string(&mut response).unwrap();
+    assert!(response.starts_with("HTTP/1.1 200 OK"), "{response}");
     let request = backend.join().unwrap();
     assert_eq!(request.field("host"), Some("[::1]:8080"));
     assert_eq!(request.field("x-forwarded-for"), Some("::1"));

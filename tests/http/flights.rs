@@ -77,7 +77,7 @@ fn raises_that_overtake_each_other_end_with_the_highest() {
 }
 
 #[test]
-fn an_answer_holds_the_raise_until_its_last_byte() {
+fn a_response_holds_the_raise_until_its_last_byte() {
     let (stub, gate) = start();
     let old = put("/orders/1", 33)
         .field("x-stub-answer-size", 100)
@@ -94,23 +94,24 @@ fn an_answer_holds_the_raise_until_its_last_byte() {
 }
 
 #[test]
-fn a_client_that_does_not_read_its_answer_holds_up_nobody() {
+fn a_client_that_does_not_read_its_response_holds_up_nobody() {
     let (stub, gate) = start();
     let mut old = Conn::open(gate.port);
     old.send(put("/orders/1", 33).field("x-stub-answer-size", 64 << 20).bytes());
     stub.wait_for_effect(33);
     let since = Instant::now();
     put("/orders/1", 34).send(gate.port).is_ok();
-    assert!(since.elapsed() < gate::PATIENCE, "{:?}", since.elapsed());
+    assert!(since.elapsed() < gate::TIMEOUT, "{:?}", since.elapsed());
     assert_eq!(gate.metric("fencegate_in_doubt_writes", &[]), 0.0);
     assert!(
-        old.read_to_end().map_or(true, |answer| answer.len() < 64 << 20),
+        old.read_to_end()
+            .map_or(true, |response| response.len() < 64 << 20),
         "the gate must drop the unread answer"
     );
 }
 
 #[test]
-fn a_client_that_reads_its_answer_a_little_at_a_time_holds_up_nobody() {
+fn a_client_that_reads_its_response_a_little_at_a_time_holds_up_nobody() {
     let (stub, gate) = start();
     let mut old = Conn::open(gate.port);
     old.send(put("/orders/1", 33).field("x-stub-answer-size", 96 << 20).bytes());
@@ -123,13 +124,13 @@ fn a_client_that_reads_its_answer_a_little_at_a_time_holds_up_nobody() {
     });
     let since = Instant::now();
     put("/orders/1", 34).send(gate.port).is_ok();
-    assert!(since.elapsed() < gate::PATIENCE, "{:?}", since.elapsed());
+    assert!(since.elapsed() < gate::TIMEOUT, "{:?}", since.elapsed());
     drop(gate);
     reader.join().unwrap();
 }
 
 #[test]
-fn a_client_that_pauses_longer_than_the_response_timeout_gets_its_answer_whole_and_leaves_no_doubt() {
+fn a_client_that_pauses_longer_than_the_response_timeout_gets_its_response_whole_and_leaves_no_doubt() {
     let (stub, gate) = start_with(
         Setup::default()
             .settle_after("60s")
@@ -192,7 +193,7 @@ fn short_doubts() -> Setup {
 }
 
 #[test]
-fn an_answer_broken_off_in_its_body_is_in_doubt() {
+fn a_response_broken_off_in_its_body_is_in_doubt() {
     let backend = backend_with(|writer| {
         writer
             .write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\npart")
@@ -223,7 +224,7 @@ fn a_chunked_answer_without_its_last_chunk_is_in_doubt() {
 }
 
 #[test]
-fn an_answer_that_is_not_http_is_in_doubt_and_not_relayed() {
+fn a_response_that_is_not_http_is_in_doubt_and_not_relayed() {
     let backend = backend_with(|writer| writer.write_all(b"HTTP/1.1 2OO OK\r\nX: y\r\n\r\n").unwrap());
     let gate = short_doubts().start(backend.port);
     let since = Instant::now();
@@ -266,7 +267,7 @@ fn an_early_answer_reaches_the_client_at_once_and_ends_the_write_as_cut() {
     let reply = upload.reply();
     assert_eq!((reply.status, reply.body.as_slice()), (413, b"big".as_slice()));
     assert_eq!(reply.field("connection"), Some("close"));
-    let (rest, _) = received.recv_timeout(gate::PATIENCE).unwrap();
+    let (rest, _) = received.recv_timeout(gate::TIMEOUT).unwrap();
     assert!(rest.len() <= 400, "the gate must not send more of the body");
     let _closed_by_now = upload.try_send([b'x'; 600]);
     upload.is_closed();
@@ -425,7 +426,7 @@ fn a_read_that_fails_leaves_no_doubt() {
 // ---- S8: client gone
 
 #[test]
-fn a_write_is_followed_to_its_answer_even_if_its_client_has_left() {
+fn a_write_is_followed_to_its_response_even_if_its_client_has_left() {
     let (stub, gate) = start();
     let mut old = Conn::open(gate.port);
     old.send(put("/orders/1", 33).field("x-stub-hold", "old").bytes());
@@ -488,7 +489,7 @@ fn a_connection_that_the_backend_closed_while_idle_fails_nobody() {
     for number in 0..200 {
         conn.send(put(&format!("/orders/{number}"), 33).bytes());
         conn.reply().is_ok();
-        received.recv_timeout(gate::PATIENCE).unwrap();
+        received.recv_timeout(gate::TIMEOUT).unwrap();
     }
     assert_eq!(seen.lock().unwrap().len(), 200);
 }
@@ -580,15 +581,15 @@ fn a_read_on_a_connection_that_breaks_before_any_answer_is_sent_again() {
 }
 
 #[test]
-fn stray_bytes_after_an_answer_poison_nobody() {
+fn stray_bytes_after_a_response_poison_nobody() {
     let backend = RawBackend::start(move |_, mut reader, mut writer| {
         while let Ok(Some((request, _))) = read_request(&mut reader) {
-            let answer = format!(
+            let response = format!(
                 "HTTP/1.1 200 OK\r\nContent-Length: 2\r\nFor: {}\r\n\r\nok",
                 request.target
             );
             let stray = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\nFor: nobody\r\n\r\nno";
-            if writer.write_all((answer + stray).as_bytes()).is_err() {
+            if writer.write_all((response + stray).as_bytes()).is_err() {
                 return;
             }
         }
@@ -688,7 +689,7 @@ fn a_write_in_place_whose_client_leaves_is_in_doubt() {
 }
 
 #[test]
-fn an_answer_that_never_ends_holds_a_raise_no_longer_than_the_response_timeout() {
+fn an_response_that_never_ends_holds_a_raise_no_longer_than_the_response_timeout() {
     let backend = backend_with(|writer| {
         writer
             .write_all(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")

@@ -107,7 +107,7 @@ fn a_request_reaches_the_backend_as_http_1_1_with_nothing_lost() {
     );
     client.data(1, b"hi", true);
     assert_eq!(client.outcome(1), Outcome::Answered(200, String::new()));
-    let (request, body) = received.recv_timeout(gate::PATIENCE).unwrap();
+    let (request, body) = received.recv_timeout(gate::TIMEOUT).unwrap();
     assert_eq!(body, b"hi");
     assert_eq!(
         request.lines,
@@ -138,7 +138,7 @@ fn cookie_crumbs_become_one_field() {
         request = request.field("cookie", crumb);
     }
     Client::open(gate.port).send(request).is_ok();
-    let (request, _) = received.recv_timeout(gate::PATIENCE).unwrap();
+    let (request, _) = received.recv_timeout(gate::TIMEOUT).unwrap();
     let cookies: Vec<&String> = request
         .lines
         .iter()
@@ -161,7 +161,7 @@ fn a_host_field_alone_will_do() {
     ];
     client.headers(1, &head, true);
     assert_eq!(client.outcome(1), Outcome::Answered(200, String::new()));
-    let (request, _) = received.recv_timeout(gate::PATIENCE).unwrap();
+    let (request, _) = received.recv_timeout(gate::TIMEOUT).unwrap();
     assert_eq!(request.field("host"), Some("store.test"));
 }
 
@@ -217,7 +217,7 @@ fn trailers_pass_both_ways() {
     let reply = exchange.reply();
     assert_eq!(reply.is_ok().body, b"ok");
     assert_eq!(reply.trailers, "x-sum: 9\r\n");
-    let body = received.recv_timeout(gate::PATIENCE).unwrap();
+    let body = received.recv_timeout(gate::TIMEOUT).unwrap();
     assert_eq!(
         String::from_utf8(body).unwrap(),
         "5\r\nhello\r\n0\r\nx-amz-checksum-crc32: NhCmhg==\r\n\r\n"
@@ -292,7 +292,7 @@ fn a_refusal_needs_no_100_and_no_body() {
 
 #[test]
 fn answers_without_a_body_end_with_their_head() {
-    for (answer, method, status, length) in [
+    for (response, method, status, length) in [
         (
             b"HTTP/1.1 204 No Content\r\nETag: \"a\"\r\n\r\n".as_slice(),
             "PUT",
@@ -318,7 +318,7 @@ fn answers_without_a_body_end_with_their_head() {
             None,
         ),
     ] {
-        let (backend, _received) = RawBackend::answering(answer);
+        let (backend, _received) = RawBackend::answering(response);
         let gate = Setup::default().start(backend.port);
         let client = Client::open(gate.port);
         for _ in 0..3 {
@@ -331,7 +331,7 @@ fn answers_without_a_body_end_with_their_head() {
 }
 
 #[test]
-fn an_answer_that_the_connections_end_delimits_is_whole() {
+fn a_response_that_the_connections_end_delimits_is_whole() {
     let backend = RawBackend::start(|_, mut reader, mut writer| {
         let _head = read_request(&mut reader);
         writer
@@ -347,8 +347,8 @@ fn an_answer_that_the_connections_end_delimits_is_whole() {
 // ---- incomplete answers
 
 #[test]
-fn an_answer_broken_off_by_the_backend_never_looks_whole() {
-    for answer in [
+fn a_response_broken_off_by_the_backend_never_looks_whole() {
+    for response in [
         b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\npart".as_slice(),
         b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\npart\r\n",
         b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\npart\r\n0\r\n",
@@ -357,7 +357,7 @@ fn an_answer_broken_off_by_the_backend_never_looks_whole() {
     ] {
         let backend = RawBackend::start(move |_, mut reader, mut writer| {
             let _request = read_request(&mut reader);
-            writer.write_all(answer).unwrap();
+            writer.write_all(response).unwrap();
         });
         let gate = Setup::default().settle_after("60s").start(backend.port);
         let mut client = Frames::open(gate.port);
@@ -375,7 +375,7 @@ fn an_answer_broken_off_by_the_backend_never_looks_whole() {
 }
 
 #[test]
-fn a_lost_answer_is_said_to_be_lost() {
+fn a_lost_response_is_said_to_be_lost() {
     let backend = RawBackend::start(|_, mut reader, _writer| drop(read_request(&mut reader)));
     let gate = Setup::default().start(backend.port);
     let reply = Client::open(gate.port).send(put("/orders/1", 1));
@@ -548,7 +548,7 @@ fn a_write_past_its_commit_point_is_followed_though_its_client_resets_it() {
 }
 
 #[test]
-fn a_client_that_does_not_read_its_answer_holds_up_nobody() {
+fn a_client_that_does_not_read_its_response_holds_up_nobody() {
     let (stub, gate) = start();
     let client = Client::open(gate.port);
     let unread = client.start(&put("/orders/1", 33).field("x-stub-answer-size", 64 << 20));

@@ -127,7 +127,7 @@ fn a_flood_of_continuations_ends_its_connection() {
 }
 
 #[test]
-fn floods_of_frames_that_ask_for_an_answer_are_bounded() {
+fn floods_of_frames_that_ask_for_a_response_are_bounded() {
     let (_stub, gate) = start();
     for (kind, payload) in [
         (PING, vec![7; 8]),
@@ -178,7 +178,7 @@ fn uploads_that_wait_hold_little_however_small_their_pieces_are() {
 }
 
 #[test]
-fn a_flood_of_small_windows_is_bounded_and_its_answer_comes() {
+fn a_flood_of_small_windows_is_bounded_and_its_response_comes() {
     let (_stub, gate) = start();
     put("/orders/1", 9)
         .body(vec![b'x'; 100_000])

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::harness::gate::sessions::wait_for_metric;
-use crate::harness::gate::{Conn, Gate, PATIENCE, Setup, ask, head, is_long_run, put, start_with};
+use crate::harness::gate::{Conn, Gate, Setup, TIMEOUT, ask, head, is_long_run, put, start_with};
 use crate::harness::poll::becomes_true;
 use crate::harness::ports::FILES_MAX;
 use socket2::{Domain, Socket, Type};
@@ -199,7 +199,7 @@ fn a_resource_costs_a_bounded_amount_of_memory() {
         for _ in 0..CLIENTS {
             scope.spawn(|| {
                 let mut conn = Conn::open(gate.port);
-                conn.patience(PATIENCE * 6);
+                conn.timeout(TIMEOUT * 6);
                 loop {
                     let first = next.fetch_add(BATCH, Ordering::SeqCst);
                     if first >= resources {
@@ -246,7 +246,7 @@ fn no_more_wait_than_max_waiting_and_the_others_are_told_at_once() {
         conn.send(put("/orders/1", 34).bytes());
     }
     let refused = || gate.decided("bucket", "unavailable");
-    let are_refused = becomes_true(PATIENCE, Duration::from_millis(10), || {
+    let are_refused = becomes_true(TIMEOUT, Duration::from_millis(10), || {
         refused() >= (ALL - MAX) as f64
     });
     assert!(are_refused, "only {} requests were refused", refused());

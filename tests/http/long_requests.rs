@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::harness::backends::Namespace;
 use crate::harness::gate::{
-    Conn, Front, PATIENCE, RULE, RawBackend, Setup, api, ask, ends_by_reset, put, read_request, rule_with,
+    Conn, Front, RULE, RawBackend, Setup, TIMEOUT, api, ask, ends_by_reset, put, read_request, rule_with,
     start_with, wait_until,
 };
 
@@ -43,7 +43,7 @@ fn the_defaults_of_the_two_times_follow_the_version_also_at_a_reload() {
 
 /// The defaults are the subject, so this takes more than a minute.
 #[test]
-fn a_write_of_over_a_minute_gets_its_answer_and_no_new_holder_passes_before() {
+fn a_write_of_over_a_minute_gets_its_response_and_no_new_holder_passes_before() {
     let rules = rule_with(RULE, "drain_timeout: 2s");
     let (stub, gate) = start_with(Setup { rules, ..setup() }.settle_after("1s"));
     let mut old = Conn::open(gate.port);
@@ -68,12 +68,12 @@ fn a_read_ends_when_its_client_leaves() {
         let gate = setup().start(store.port);
         let mut client = Conn::open(gate.port);
         client.send(ask("GET", "/items/1").bytes());
-        assert_eq!(events.recv_timeout(PATIENCE), Ok(false));
+        assert_eq!(events.recv_timeout(TIMEOUT), Ok(false));
         if !begun.is_empty() {
             client.read_head().unwrap();
         }
         drop(client);
-        assert_eq!(events.recv_timeout(PATIENCE), Ok(true));
+        assert_eq!(events.recv_timeout(TIMEOUT), Ok(true));
     }
 }
 

@@ -66,8 +66,8 @@ const REFUSED: &[(&str, &str)] = &[
     ("HTTP/1.1 101 Switching\nUpgrade: x\n\n", "did not ask for that"),
 ];
 
-fn expand(answer: &str) -> String {
-    answer
+fn expand(response: &str) -> String {
+    response
         .replace("<S>", "HTTP/1.1 200 OK\r\n")
         .replace("<L>", "Content-Length: 2\r\n\r\nok")
         .replace("<T>", "Transfer-Encoding: chunked\r\n\r\n")
@@ -77,9 +77,9 @@ fn expand(answer: &str) -> String {
 fn start(setup: Setup) -> (RawBackend, Gate) {
     let backend = RawBackend::start(|_, mut reader, mut writer| {
         writer.set_nodelay(true).unwrap();
-        while let Ok(Some((request, answer))) = read_request(&mut reader) {
-            let piece_len = request.field("x-slow").map_or(answer.len(), |_| 1);
-            for piece in answer.chunks(piece_len) {
+        while let Ok(Some((request, response))) = read_request(&mut reader) {
+            let piece_len = request.field("x-slow").map_or(response.len(), |_| 1);
+            for piece in response.chunks(piece_len) {
                 let _gate_may_have_left = writer.write_all(piece);
                 std::thread::sleep(Duration::from_millis(1));
             }
@@ -94,16 +94,16 @@ fn doubts(gate: &Gate) -> f64 {
 }
 
 #[test]
-fn an_answer_with_one_reading_is_repaired_and_settles_its_write() {
+fn a_response_with_one_reading_is_repaired_and_settles_its_write() {
     let (backend, gate) = start(Setup::default());
     let mut client = Conn::open(gate.port);
     let mut token = 0;
-    for answer in REPAIRED {
+    for response in REPAIRED {
         for pace in ["X-Slow", "X-Fast"] {
             token += 1;
-            let write = put("/orders/1", token).field(pace, 1).body(expand(answer));
+            let write = put("/orders/1", token).field(pace, 1).body(expand(response));
             let reply = client.send(write.bytes()).reply();
-            assert_eq!((reply.status, &reply.body[..]), (200, &b"ok"[..]), "{answer:?}");
+            assert_eq!((reply.status, &reply.body[..]), (200, &b"ok"[..]), "{response:?}");
             let fields = format!("{}\r\n{}", reply.head, reply.trailers).to_lowercase();
             assert!(
                 !fields.replace("\r\n", "").contains(char::is_control),
@@ -116,7 +116,7 @@ fn an_answer_with_one_reading_is_repaired_and_settles_its_write() {
             assert_eq!(
                 backend.connections() as u64,
                 token,
-                "a connection was used again before {answer:?}"
+                "a connection was used again before {response:?}"
             );
         }
     }
@@ -127,9 +127,9 @@ fn an_answer_with_one_reading_is_repaired_and_settles_its_write() {
 fn a_client_of_http_2_gets_a_repaired_answer() {
     let (_backend, gate) = start(Setup::default());
     let client = h2::Client::open(gate.port);
-    for (token, answer) in (1..).zip(REPAIRED) {
-        let reply = client.send(put("/orders/1", token).body(expand(answer)));
-        assert_eq!((reply.status, &reply.body[..]), (200, &b"ok"[..]), "{answer:?}");
+    for (token, response) in (1..).zip(REPAIRED) {
+        let reply = client.send(put("/orders/1", token).body(expand(response)));
+        assert_eq!((reply.status, &reply.body[..]), (200, &b"ok"[..]), "{response:?}");
     }
 }
 
@@ -141,19 +141,19 @@ fn a_repaired_answer_counts_as_a_success_under_hold() {
     let mut hold = Command::new(program());
     hold.args(["hold", "--lock", "exec:echo 7", "--strict", "--via", &via])
         .args(["--", "sh", "-exc", with_clients(script), "sh"])
-        .args(REPAIRED.iter().map(|answer| expand(answer)));
+        .args(REPAIRED.iter().map(|response| expand(response)));
     run(&mut hold).is_fine();
 }
 
 #[test]
 fn a_repaired_answer_keeps_its_fields_and_trailers() {
     let (_backend, gate) = start(Setup::default().upstream("host: store.test"));
-    let answer = "HTTP/1.0  201 Made\nLocation: http://store.test/a\nFencegate-Reason: stale-token\n\
+    let response = "HTTP/1.0  201 Made\nLocation: http://store.test/a\nFencegate-Reason: stale-token\n\
         Connection: x-hop\nX-Hop: 1\n<T>0\nX-Sum : a\n b\nHost: h\n\n";
     let reply = gate.send(
         put("/orders/1", 1)
             .field("X-Forwarded-Host", "shop")
-            .body(expand(answer)),
+            .body(expand(response)),
     );
     assert_eq!(reply.is(201, "").field("location"), Some("http://shop/a"));
     assert_eq!(reply.field("x-hop"), None);
@@ -163,8 +163,8 @@ fn a_repaired_answer_keeps_its_fields_and_trailers() {
 #[test]
 fn a_repaired_redirect_does_not_lead_a_write_past_the_gate() {
     let (_backend, gate) = start(Setup::default());
-    let answer = "HTTP/1.1 307 There\nLocation: http://other.test/a\n<L>";
-    let reply = gate.send(put("/orders/1", 1).body(expand(answer)));
+    let response = "HTTP/1.1 307 There\nLocation: http://other.test/a\n<L>";
+    let reply = gate.send(put("/orders/1", 1).body(expand(response)));
     assert_eq!(reply.field("location"), None);
     reply.is(403, "not-allowed");
 }
@@ -192,12 +192,12 @@ fn a_repaired_answer_settles_a_write_that_was_cut() {
 #[test]
 fn a_head_that_is_refused_names_its_defect() {
     let (_backend, gate) = start(Setup::default());
-    for (answer, defect) in REFUSED {
-        let reply = gate.send(put("/orders/1", 1).body(expand(answer)));
+    for (response, defect) in REFUSED {
+        let reply = gate.send(put("/orders/1", 1).body(expand(response)));
         let problem = reply.is(502, "upstream-failed").json();
         assert!(
             problem["detail"].as_str().unwrap().contains(defect),
-            "{answer:?}: {problem}"
+            "{response:?}: {problem}"
         );
         assert_eq!(problem["applied"], "unknown");
     }

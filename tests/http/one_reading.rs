@@ -651,10 +651,10 @@ fn whole_messages_reach_the_backend_once_and_with_their_own_body() {
         let reply = conn.try_reply(false);
         let reply = reply.unwrap_or_else(|error| panic!("{error}: {raw:?}"));
         assert_eq!(reply.status, 200, "{raw:?}: {reply:?}");
-        let (request, came) = received.recv_timeout(gate::PATIENCE).unwrap();
+        let (request, came) = received.recv_timeout(gate::TIMEOUT).unwrap();
         assert_eq!(request.lines[0], *line, "{raw:?}");
         assert_eq!(String::from_utf8_lossy(&came), *body, "{raw:?}");
-        let _any = conn.patience(std::time::Duration::from_millis(50)).read_to_end();
+        let _any = conn.timeout(std::time::Duration::from_millis(50)).read_to_end();
         assert!(
             received.try_recv().is_err(),
             "{raw:?}: the backend got a second request"
@@ -666,7 +666,7 @@ fn whole_messages_reach_the_backend_once_and_with_their_own_body() {
 fn what_is_pipelined_behind_an_upgrade_is_judged_by_itself() {
     let (_backend, received, gate) = start();
     gate.send(ask("PUT", "/orders/1").token(34)).is_ok();
-    let _first = received.recv_timeout(gate::PATIENCE).unwrap();
+    let _first = received.recv_timeout(gate::TIMEOUT).unwrap();
     let behind = ask("DELETE", "/orders/1").token(33).bytes();
     let h2c = "GET /free HTTP/1.1\r\nHost: a\r\nConnection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\n\
          HTTP2-Settings: AAA\r\n\r\n";
@@ -674,7 +674,7 @@ fn what_is_pipelined_behind_an_upgrade_is_judged_by_itself() {
     conn.send([h2c.as_bytes(), &behind].concat());
     conn.reply().is_ok();
     conn.reply().is(412, "stale-token");
-    let (request, _) = received.recv_timeout(gate::PATIENCE).unwrap();
+    let (request, _) = received.recv_timeout(gate::TIMEOUT).unwrap();
     assert_eq!(request.lines, ["GET /free HTTP/1.1", "Host: a"]);
     // HTTP/2 frames after such a request are not a request.
     let mut conn = Conn::open(gate.port);
@@ -686,8 +686,8 @@ fn what_is_pipelined_behind_an_upgrade_is_judged_by_itself() {
     let mut conn = Conn::open(gate.port);
     conn.send([websocket.as_bytes(), &behind].concat());
     conn.reply().is(403, "upgrade-refused");
-    let _any = conn.patience(std::time::Duration::from_millis(50)).read_to_end();
-    let (request, _) = received.recv_timeout(gate::PATIENCE).unwrap();
+    let _any = conn.timeout(std::time::Duration::from_millis(50)).read_to_end();
+    let (request, _) = received.recv_timeout(gate::TIMEOUT).unwrap();
     assert_eq!(
         request.lines[0], "GET /free HTTP/1.1",
         "the second request with h2c"

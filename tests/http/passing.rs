@@ -123,7 +123,7 @@ fn a_fenced_write_without_its_client_is_awaited_and_named() {
 }
 
 #[test]
-fn a_write_is_no_longer_named_after_its_answer() {
+fn a_write_is_no_longer_named_after_its_response() {
     let store = TcpListener::bind("127.0.0.1:0").unwrap();
     let gate = Setup::rules(RULES)
         .version(2)

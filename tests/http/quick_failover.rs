@@ -40,7 +40,7 @@ fn after_a_kill_a_new_holder_gets_no_503_and_a_late_write_is_refused() {
     stub.wait(|state| state.arrived.len() == 2);
     killed.kill();
     let mut newer = Conn::open(other.port);
-    newer.patience(Duration::from_secs(60));
+    newer.timeout(Duration::from_secs(60));
     newer.send(put("/orders/1", 6).bytes()).reply().is_ok();
     other.send(put("/orders/1", 5)).is(412, "stale-token");
     assert_eq!(stub.tokens(), [5, 5, 6]);

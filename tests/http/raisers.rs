@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::all_active::{CALM, PREFIX, admin, count, crew, insist, setup, start};
+use super::all_active::{CALM, PREFIX, admin, count, group, insist, setup, start};
 use super::standby::wait_active;
 use crate::harness::etcd::{Etcd, wait_for};
 use crate::harness::gate::{Ask, Gate, RULE, Setup, Stub, api, put, rule_with, start_with, wait_until};
@@ -63,7 +63,7 @@ fn reset(gate: &Gate, token: u64) {
 
 #[test]
 fn a_gate_that_has_never_seen_the_resource_names_its_raiser() {
-    let (_etcd, _stub, [one, two]) = crew(|setup| setup);
+    let (_etcd, _stub, [one, two]) = group(|setup| setup);
     one.send(write_of("job-a", 10).field("Fencing-Lock", "orders"))
         .is_ok();
     assert_names(&two, 1, "job-a", one.pid());
@@ -83,7 +83,7 @@ fn a_gate_that_has_never_seen_the_resource_names_its_raiser() {
 
 #[test]
 fn a_raise_keeps_its_raiser_while_it_waits_and_when_another_gate_finishes_it() {
-    let (_etcd, stub, [one, two, three]) = crew(|setup| setup.settle_after("20s"));
+    let (_etcd, stub, [one, two, three]) = group(|setup| setup.settle_after("20s"));
     let slow = write_of("old", 10).field("x-stub-hold", "slow").spawn(one.port);
     stub.wait_for_head(10);
     let newer = write_of("new", 11).spawn(two.port);
@@ -105,7 +105,7 @@ fn a_raise_keeps_its_raiser_while_it_waits_and_when_another_gate_finishes_it() {
 
 #[test]
 fn holders_that_take_turns_at_two_busy_gates_are_named_at_both() {
-    let (_etcd, _stub, gates) = crew::<2>(|setup| setup);
+    let (_etcd, _stub, gates) = group::<2>(|setup| setup);
     for token in 10..14 {
         let origin = &gates[token as usize % 2];
         let holder = format!("job-{token}");
@@ -119,7 +119,7 @@ fn holders_that_take_turns_at_two_busy_gates_are_named_at_both() {
 
 #[test]
 fn an_operator_is_named_for_a_raise_and_nobody_after_a_reset() {
-    let (_etcd, _stub, [one, two]) = crew(|setup| setup);
+    let (_etcd, _stub, [one, two]) = group(|setup| setup);
     two.send(write_of("job-a", 10)).is_ok();
     one.raise(RESOURCE, 20);
     assert_eq!(fence(&two)["raised_by"], "operator");
@@ -131,7 +131,7 @@ fn an_operator_is_named_for_a_raise_and_nobody_after_a_reset() {
 
 #[test]
 fn a_mark_that_comes_back_without_a_raiser_names_nobody() {
-    let (etcd, _stub, [mut one, two]) = crew(|setup| setup);
+    let (etcd, _stub, [mut one, two]) = group(|setup| setup);
     one.send(write_of("job-a", 10)).is_ok();
     assert_names(&two, 1, "job-a", one.pid());
     assert_eq!(one.stop(), Some(0));
@@ -144,7 +144,7 @@ fn a_mark_that_comes_back_without_a_raiser_names_nobody() {
 
 #[test]
 fn a_refusal_by_a_floor_names_nobody() {
-    let (etcd, _stub, [one, two]) = crew(|setup| Setup {
+    let (etcd, _stub, [one, two]) = group(|setup| Setup {
         rules: rule_with(RULE, "forget_after: 3s"),
         ..setup
     });
@@ -192,7 +192,7 @@ fn this_and_an_older_release_raise_in_turns_and_no_earlier_raiser_is_named() {
     let Some((program, _)) = older_program() else {
         return;
     };
-    let (_etcd, stub, [new]) = crew(|setup| setup);
+    let (_etcd, stub, [new]) = group(|setup| setup);
     let setup = Setup {
         program,
         ..new.setup.clone()

@@ -173,7 +173,7 @@ fn run(front: Front, rounds: usize) {
     gate::sleep_until(Instant::now() + Duration::from_secs(pause));
     // A slow machine needs longer for a run that means something.
     let is_enough = || shared.accepted.load(Ordering::Relaxed) > 100;
-    let _checked_below = becomes_true(6 * gate::PATIENCE, PAUSE_MAX, is_enough);
+    let _checked_below = becomes_true(6 * gate::TIMEOUT, PAUSE_MAX, is_enough);
     shared.stop.store(true, Ordering::Relaxed);
     let failed = holders
         .into_iter()

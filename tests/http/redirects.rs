@@ -24,14 +24,14 @@ fn start(setup: Setup) -> (RawBackend, Gate) {
                 read_rest(&mut reader, &request).unwrap();
             }
             let status = request.field("x-status").filter(|_| request.target != "/a/end");
-            let mut answer = format!("HTTP/1.1 {} X\r\nContent-Length: 0\r\n", status.unwrap_or("201"));
+            let mut response = format!("HTTP/1.1 {} X\r\nContent-Length: 0\r\n", status.unwrap_or("201"));
             for to in request.field("x-to").unwrap_or_default().split_whitespace() {
-                answer += &format!(
+                response += &format!(
                     "lOcation: {}\r\n",
                     to.replace("HOST", request.field("host").unwrap())
                 );
             }
-            writer.write_all((answer + "\r\n").as_bytes()).unwrap();
+            writer.write_all((response + "\r\n").as_bytes()).unwrap();
             if request.field("x-early").is_some() {
                 let _until_the_reset = std::io::copy(&mut reader, &mut std::io::sink());
             }

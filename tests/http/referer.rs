@@ -49,11 +49,11 @@ fn an_error_that_repeats_the_request_does_not_show_the_secret() {
     let error = format!(
         "<Error><Code>SignatureDoesNotMatch</Code><CanonicalRequest>{SECRET}</CanonicalRequest></Error>"
     );
-    let answer = format!(
+    let response = format!(
         "HTTP/1.1 403 Forbidden\r\nContent-Length: {}\r\n\r\n{error}",
         error.len()
     );
-    let (backend, _arrived) = RawBackend::answering(answer);
+    let (backend, _arrived) = RawBackend::answering(response);
     let gate = with_secret(&secrets).start(backend.port);
     let body = String::from_utf8(gate.send(put("/b/k", 1)).body).unwrap();
     assert!(
@@ -63,7 +63,7 @@ fn an_error_that_repeats_the_request_does_not_show_the_secret() {
 }
 
 #[test]
-fn a_write_that_has_signed_its_own_referer_is_refused_with_the_cure_and_raises_nothing() {
+fn a_write_that_has_signed_its_own_referer_is_refused_with_the_hint_and_raises_nothing() {
     let secrets = Secrets::folder();
     let (backend, _arrived) = RawBackend::answering(OK);
     let gate = with_secret(&secrets).start(backend.port);

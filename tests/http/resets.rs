@@ -8,7 +8,7 @@ use std::ptr;
 
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::{Gate, Reply, Setup, program, put, start_with, wait_until};
-use crate::http::all_active::{admin, count, crew, insist};
+use crate::http::all_active::{admin, count, group, insist};
 
 const DROPPED: &str = "a reset was dropped";
 
@@ -30,7 +30,7 @@ fn wait_for_want(etcd: &Etcd) {
 fn a_reset_that_was_given_up_does_not_undo_a_later_one() {
     // The second reset may also be meant to keep the mark.
     for later in [20, 10] {
-        let (etcd, stub, [one, two]) = crew(|setup| setup);
+        let (etcd, stub, [one, two]) = group(|setup| setup);
         let slow = put("/orders/1", 10).field("x-stub-hold", "slow").spawn(one.port);
         stub.wait_for_head(10);
         reset(&one, 0, "200ms").is(503, "draining");
@@ -53,7 +53,7 @@ fn a_reset_that_was_given_up_does_not_undo_a_later_one() {
 
 #[test]
 fn an_operator_who_waits_is_told_that_the_mark_has_changed_and_can_reset_again() {
-    let (etcd, stub, [one, two]) = crew(|setup| setup);
+    let (etcd, stub, [one, two]) = group(|setup| setup);
     let slow = put("/orders/1", 10).field("x-stub-hold", "slow").spawn(one.port);
     stub.wait_for_head(10);
     std::thread::scope(|scope| {
@@ -78,7 +78,7 @@ fn an_operator_who_waits_is_told_that_the_mark_has_changed_and_can_reset_again()
 
 #[test]
 fn a_reset_that_was_given_up_goes_on_if_the_mark_has_stayed() {
-    let (_etcd, stub, [one, two]) = crew(|setup| setup);
+    let (_etcd, stub, [one, two]) = group(|setup| setup);
     let slow = put("/orders/1", 10).field("x-stub-hold", "slow").spawn(one.port);
     stub.wait_for_head(10);
     reset(&one, 0, "200ms").is(503, "draining");

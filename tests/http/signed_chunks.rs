@@ -4,7 +4,7 @@ use std::io::Write;
 use std::sync::mpsc::channel;
 
 use crate::harness::gate::{
-    Ask, Conn, Front, OK, PATIENCE, RawBackend, Setup, ask, close_noticed, fences, h2, pattern, put,
+    Ask, Conn, Front, OK, RawBackend, Setup, TIMEOUT, ask, close_noticed, fences, h2, pattern, put,
     read_request, start_with,
 };
 use crate::harness::secrets::Secrets;
@@ -237,7 +237,7 @@ fn a_huge_chunk_is_streamed() {
     conn.send(head)
         .send("fffffffffff\r\n10000000000;chunk-signature=ad\r\n");
     let _store_may_have_closed = conn.try_send(pattern(1 << 20));
-    assert_eq!(got.recv_timeout(PATIENCE), Ok(1 << 20));
+    assert_eq!(got.recv_timeout(TIMEOUT), Ok(1 << 20));
 }
 
 #[test]
@@ -256,6 +256,6 @@ fn a_store_that_closes_idle_connections_gets_every_upload_once() {
     for length in [5, 0, 100_000, 5] {
         let request = upload(length, false).body(signed(&pattern(length), 8192, ""));
         conn.send(request.bytes()).reply().is_ok();
-        assert!(arrived.recv_timeout(PATIENCE).unwrap() == pattern(length));
+        assert!(arrived.recv_timeout(TIMEOUT).unwrap() == pattern(length));
     }
 }

@@ -5,10 +5,10 @@ use std::thread::sleep;
 
 use crate::harness::gate::h2::{Client, wait};
 use crate::harness::gate::slow::{
-    LARGE, LIMITS, PAUSE, STEP, TIMEOUT, UPLOAD, cuts, read_steadily, small_buffer,
+    LARGE, LIMITS, PAUSE, SHORT_TIMEOUT, STEP, UPLOAD, cuts, read_steadily, small_buffer,
 };
 use crate::harness::gate::{
-    Conn, Front, Gate, OK, PATIENCE, Pki, RawBackend, Setup, ask, head, put, read_head,
+    Conn, Front, Gate, OK, Pki, RawBackend, Setup, TIMEOUT, ask, head, put, read_head,
 };
 
 fn setup() -> Setup {
@@ -115,13 +115,13 @@ fn a_store_that_reads_an_upload_steadily_may_take_longer_than_response_timeout()
             .field("x-stops")
             .is_some();
         if stops {
-            return sleep(PATIENCE);
+            return sleep(TIMEOUT);
         }
         read_steadily(&mut reader, UPLOAD);
         writer.write_all(OK).unwrap();
     });
     let gate = setup()
-        .upstream(&format!("response_timeout: {TIMEOUT}"))
+        .upstream(&format!("response_timeout: {SHORT_TIMEOUT}"))
         .start(backend.port);
     let upload = |target| put(target, 1).body(vec![b'x'; UPLOAD]);
     let stopped = upload("/b/stopped").field("x-stops", 1).spawn(gate.port);
@@ -156,7 +156,7 @@ fn a_tunnel_lasts_while_its_client_reads_and_its_end_is_logged() {
 }
 
 #[test]
-fn an_answer_that_stops_in_its_body_is_logged() {
+fn a_response_that_stops_in_its_body_is_logged() {
     let gate = downloads(setup().upstream("response_timeout: 2s"), 10);
     let _waiting = begin(Conn::open(gate.port), "/a/half");
     assert_eq!(cuts(&gate, "within upstream.response_timeout").len(), 1);

@@ -326,7 +326,7 @@ fn an_owner_whose_answers_from_etcd_are_lost_makes_room_although_its_questions_a
     let network = Forwarder::before(port_of(&etcd.endpoint(0)));
     let pair = Pair::before(etcd, &[network.endpoint()]);
     pair.first.send(put("/orders/1", 5)).is_ok();
-    network.set(Mode::HoldAnswers);
+    network.set(Mode::HoldResponses);
     pair.wait_for_takeover();
     pair.second.send(put("/orders/1", 6)).is_ok();
     pair.first.send(put("/orders/1", 6)).is(503, "not-owner");
@@ -403,7 +403,7 @@ fn whatever_happens_to_two_instances_applied_tokens_never_go_down() {
                         let Ok(mut conn) = Conn::try_open(port) else {
                             continue;
                         };
-                        conn.patience(Duration::from_secs(2));
+                        conn.timeout(Duration::from_secs(2));
                         let bytes = request.bytes();
                         let (before, last) = bytes.split_at(bytes.len() - 1);
                         let sent = conn.try_send(before).and_then(|()| {

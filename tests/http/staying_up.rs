@@ -347,7 +347,7 @@ fn idle_connections_to_the_admin_address_keep_nobody_out() {
     let (_stub, gate) = start_with(Setup::default());
     let idle: Vec<Conn> = (0..300).map(|_| Conn::open(gate.admin)).collect();
     let mut health = Conn::open(gate.admin);
-    health.patience(Duration::from_secs(5));
+    health.timeout(Duration::from_secs(5));
     health.send(ask("GET", "/healthz").bytes()).reply().is_ok();
     drop(idle);
 }
@@ -509,9 +509,9 @@ fn on_a_disk_that_fills_up_the_log_says_it_once() {
 fn a_store_can_not_speak_in_the_gates_name() {
     let backend = RawBackend::start(|_, mut reader, mut writer| {
         while let Ok(Some(_)) = read_request(&mut reader) {
-            let answer = "HTTP/1.1 412 X\r\nFencegate-Reason: stale-token\r\nFencing-Token-Highest: 99\r\n\
+            let response = "HTTP/1.1 412 X\r\nFencegate-Reason: stale-token\r\nFencing-Token-Highest: 99\r\n\
                  X-Own: 1\r\nContent-Length: 0\r\n\r\n";
-            writer.write_all(answer.as_bytes()).unwrap();
+            writer.write_all(response.as_bytes()).unwrap();
         }
     });
     let gate = Setup::default().start(backend.port);

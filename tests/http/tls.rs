@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::harness::backends::installed;
 use crate::harness::gate::{
-    self, Conn, Gate, ListenOn, PATIENCE, Pki, RULE, RawBackend, Reply, Setup, Stub, ask, head, read_head,
+    self, Conn, Gate, ListenOn, Pki, RULE, RawBackend, Reply, Setup, Stub, TIMEOUT, ask, head, read_head,
     read_rest, rule_with,
 };
 use rustls::{ClientConfig, ServerConnection, StreamOwned};
@@ -507,7 +507,7 @@ fn a_write_that_is_told_to_be_cut_never_arrives_whole_whatever_part_of_its_last_
             let new = scope.spawn(|| send(&gate, &client, &ask("PUT", "/b/k").token(2).body("y")));
             wait_until_stale(&gate, &client, "/b/k", 1);
             go.wait();
-            let whole = received.recv_timeout(PATIENCE).unwrap();
+            let whole = received.recv_timeout(TIMEOUT).unwrap();
             let old = old.join().unwrap();
             new.join().unwrap().is_ok();
             match old.status {

@@ -683,7 +683,7 @@ fn another_resource_never_waits() {
     let since = Instant::now();
     gate.send(put("/users/1", 50)).is_ok();
     gate.send(put("/users/1", 51)).is_ok();
-    assert!(since.elapsed() < gate::PATIENCE);
+    assert!(since.elapsed() < gate::TIMEOUT);
     assert!(!new.is_finished());
     stub.release("old");
     old.join().unwrap().unwrap().is_ok();

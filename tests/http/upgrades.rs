@@ -12,7 +12,7 @@ fn ntlm() -> RawBackend {
     RawBackend::start(|number, mut reader, mut stream| {
         let mut user = String::new();
         while let Ok(Some((request, _))) = read_request(&mut reader) {
-            let answer = match request.field("authorization") {
+            let response = match request.field("authorization") {
                 Some("NTLM one") => "HTTP/1.1 401 Unauthorized\r\nWWW-Authenticate: NTLM challenge\r\n\
                      Content-Length: 0\r\n\r\n"
                     .into(),
@@ -25,7 +25,7 @@ fn ntlm() -> RawBackend {
                 }
                 _ => answer(&format!("{number} {user}")),
             };
-            stream.write_all(answer.as_bytes()).unwrap();
+            stream.write_all(response.as_bytes()).unwrap();
         }
     })
 }
@@ -201,7 +201,7 @@ fn an_upgrade_that_the_backend_does_not_take_is_a_request_like_others() {
 }
 
 #[test]
-fn a_switch_that_nobody_asked_for_is_a_lost_answer() {
+fn a_switch_that_nobody_asked_for_is_a_lost_response() {
     let backend = RawBackend::start(|_, mut reader, mut stream| {
         let _ = read_request(&mut reader);
         stream

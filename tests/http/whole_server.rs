@@ -23,8 +23,8 @@ fn start(setup: Setup) -> (RawBackend, Gate) {
             read_rest(&mut reader, &request).unwrap();
             let status = request.field("x-status").unwrap_or("200");
             let url = format!("http://{}{}", request.field("host").unwrap(), request.target);
-            let answer = format!("HTTP/1.1 {status} X\r\nLocation: {url}\r\nContent-Length: 0\r\n\r\n");
-            writer.write_all(answer.as_bytes()).unwrap();
+            let response = format!("HTTP/1.1 {status} X\r\nLocation: {url}\r\nContent-Length: 0\r\n\r\n");
+            writer.write_all(response.as_bytes()).unwrap();
         }
     });
     let setup = setup.listener("paths: lenient").upstream("host: localhost:9000");

@@ -19,10 +19,10 @@ fn start() -> (Stub, Gate) {
 }
 
 /// A backend that closes each connection after this answer.
-fn closing_backend(answer: &'static [u8]) -> RawBackend {
+fn closing_backend(response: &'static [u8]) -> RawBackend {
     RawBackend::start(move |_, mut reader, mut writer| {
         if let Ok(Some(_)) = read_request(&mut reader) {
-            writer.write_all(answer).unwrap();
+            writer.write_all(response).unwrap();
         }
     })
 }
@@ -490,7 +490,7 @@ fn an_http_1_0_client_gets_what_it_understands() {
     );
     assert_eq!(reply.field("transfer-encoding"), None);
     assert_eq!(reply.field("connection"), Some("close"));
-    let (request, _) = received.recv_timeout(gate::PATIENCE).unwrap();
+    let (request, _) = received.recv_timeout(gate::TIMEOUT).unwrap();
     assert_eq!(request.lines[0], "PUT /orders/1 HTTP/1.1");
 }
 
@@ -537,12 +537,12 @@ fn interim_answers_are_relayed() {
 
 #[test]
 fn answers_without_a_body_leave_the_connection_in_step() {
-    for answer in [
+    for response in [
         b"HTTP/1.1 204 No Content\r\n\r\n".as_slice(),
         b"HTTP/1.1 204 No Content\r\nContent-Length: 5\r\n\r\n",
         b"HTTP/1.1 304 Not Modified\r\nContent-Length: 5\r\nETag: \"a\"\r\n\r\n",
     ] {
-        let (backend, _received) = RawBackend::answering(answer);
+        let (backend, _received) = RawBackend::answering(response);
         let gate = Setup::default().start(backend.port);
         let mut conn = Conn::open(gate.port);
         for _ in 0..3 {
@@ -579,12 +579,12 @@ fn chunked_answers_go_through_with_their_trailers() {
 }
 
 #[test]
-fn an_answer_that_the_connections_end_delimits_is_chunked_for_its_client() {
-    for answer in [
+fn a_response_that_the_connections_end_delimits_is_chunked_for_its_client() {
+    for response in [
         b"HTTP/1.1 200 OK\r\n\r\nhello".as_slice(),
         b"HTTP/1.0 200 OK\r\n\r\nhello",
     ] {
-        let backend = closing_backend(answer);
+        let backend = closing_backend(response);
         let gate = Setup::default().settle_after("60s").start(backend.port);
         let mut conn = Conn::open(gate.port);
         for token in 1..4 {
@@ -627,7 +627,7 @@ fn a_request_reaches_the_backend_as_it_came() {
     let mut conn = Conn::open(gate.port);
     conn.send(raw);
     conn.reply().is_ok();
-    let (request, body) = received.recv_timeout(gate::PATIENCE).unwrap();
+    let (request, body) = received.recv_timeout(gate::TIMEOUT).unwrap();
     assert_eq!(body, b"hi");
     let mut expected = vec!["PUT /orders/%7Ea%20b?x=%2F&y&&z=a+b HTTP/1.1"];
     expected.extend(lines);
@@ -640,7 +640,7 @@ fn a_request_reaches_the_backend_as_it_came() {
 }
 
 #[test]
-fn an_answer_reaches_the_client_as_it_came() {
+fn a_response_reaches_the_client_as_it_came() {
     let (backend, _received) = RawBackend::answering(
         b"HTTP/1.1 299 Quite  Fine\r\nserver: X\r\nETag: \"a\"\r\nx-B:   c\r\nX-b: d\r\nSet-Cookie: a=1\r\n\
          Set-Cookie: b=2\r\nContent-Length: 1\r\n\r\n!",
@@ -684,7 +684,7 @@ fn hop_by_hop_fields_end_at_the_gate_both_ways() {
         reply.is_ok().head,
         "HTTP/1.1 200 OK\r\nX-Yours: 2\r\nContent-Length: 0"
     );
-    let (request, _) = received.recv_timeout(gate::PATIENCE).unwrap();
+    let (request, _) = received.recv_timeout(gate::TIMEOUT).unwrap();
     assert_eq!(
         request.lines,
         [
@@ -716,7 +716,7 @@ fn trailers_reach_the_backend() {
         "5;ext=\"1\"\r\nhello\r\n0\r\nX-Sum: 7\r\nx-two:  8\r\n\r\n",
     ));
     conn.reply().is_ok();
-    let body = received.recv_timeout(gate::PATIENCE).unwrap();
+    let body = received.recv_timeout(gate::TIMEOUT).unwrap();
     assert_eq!(
         String::from_utf8(body).unwrap(),
         "5\r\nhello\r\n0\r\nX-Sum: 7\r\nx-two:  8\r\n\r\n"
@@ -736,7 +736,7 @@ fn an_absolute_target_is_forwarded_in_origin_form() {
             "PUT {target} HTTP/1.1\r\n{HOST}\r\n{TOKEN}\r\nContent-Length: 0\r\n\r\n"
         ));
         conn.reply().is_ok();
-        let (request, _) = received.recv_timeout(gate::PATIENCE).unwrap();
+        let (request, _) = received.recv_timeout(gate::TIMEOUT).unwrap();
         assert_eq!(request.target, expected);
         assert_eq!(request.field("host"), Some("a.test"));
     }
@@ -745,14 +745,14 @@ fn an_absolute_target_is_forwarded_in_origin_form() {
 
 // ---- Expect: 100-continue
 
-/// A backend for one request with `Expect`. `answer` gets the reader, the writer and the request.
+/// A backend for one request with `Expect`. `response` gets the reader, the writer and the request.
 fn expecting(
-    answer: impl Fn(&mut std::io::BufReader<TcpStream>, &mut TcpStream, &Request) + Send + Sync + 'static,
+    response: impl Fn(&mut std::io::BufReader<TcpStream>, &mut TcpStream, &Request) + Send + Sync + 'static,
 ) -> RawBackend {
     RawBackend::start(move |_, mut reader, mut writer| {
         if let Ok(Some(request)) = read_head(&mut reader) {
             assert_eq!(request.field("expect"), Some("100-continue"));
-            answer(&mut reader, &mut writer, &request);
+            response(&mut reader, &mut writer, &request);
         }
     })
 }
@@ -840,7 +840,7 @@ fn a_holder_that_turns_stale_while_it_expects_a_100_gets_412() {
     let gate = Setup::default().settle_after("60s").start(backend.port);
     let mut conn = Conn::open(gate.port);
     conn.send(expectation());
-    received.recv_timeout(gate::PATIENCE).unwrap();
+    received.recv_timeout(gate::TIMEOUT).unwrap();
     gate.send(put("/orders/1", 2)).is_ok();
     let reply = conn.reply();
     reply.is(412, "stale-token");
@@ -885,7 +885,7 @@ fn forwarding_fields_of_earlier_proxies_stay() {
         .field("X-Forwarded-Proto", "https")
         .field("Via", "1.1 a");
     gate.send(request).is_ok();
-    let (request, _) = received.recv_timeout(gate::PATIENCE).unwrap();
+    let (request, _) = received.recv_timeout(gate::TIMEOUT).unwrap();
     let named = |name: &str| -> Vec<String> {
         let prefix = format!("{name}: ");
         request
@@ -946,7 +946,7 @@ fn requests_behind_a_long_chunked_body_are_answered_in_their_order() {
 }
 
 #[test]
-fn a_client_that_ends_its_side_after_its_request_gets_its_answer() {
+fn a_client_that_ends_its_side_after_its_request_gets_its_response() {
     let (stub, gate) = start();
     let mut old = Conn::open(gate.port);
     old.send(put("/orders/1", 33).field("x-stub-hold", "old").bytes());
@@ -972,10 +972,10 @@ fn heads_with_many_and_long_fields_pass_both_ways() {
                 .iter()
                 .filter(|line| line.starts_with("X-Many"))
                 .collect();
-            let mut answer = String::from("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n");
-            kept.iter().for_each(|line| answer += &format!("{line}\r\n"));
-            answer += &format!("X-Long: {}\r\n\r\n", "y".repeat(100_000));
-            writer.write_all(answer.as_bytes()).unwrap();
+            let mut response = String::from("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n");
+            kept.iter().for_each(|line| response += &format!("{line}\r\n"));
+            response += &format!("X-Long: {}\r\n\r\n", "y".repeat(100_000));
+            writer.write_all(response.as_bytes()).unwrap();
         }
     });
     let gate = Setup::default().start(backend.port);
@@ -1001,7 +1001,7 @@ fn heads_with_many_and_long_fields_pass_both_ways() {
 }
 
 #[test]
-fn an_answer_is_seen_though_its_client_goes_on_sending_after_connection_close() {
+fn a_response_is_seen_though_its_client_goes_on_sending_after_connection_close() {
     let (_stub, gate) = start();
     for _ in 0..20 {
         let mut conn = Conn::open(gate.port);

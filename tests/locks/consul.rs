@@ -58,7 +58,7 @@ fn hold_and_consul_lock_wait_for_each_other() {
 }
 
 #[test]
-fn refusals_and_risks_are_told_with_their_cure() {
+fn refusals_and_risks_are_told_with_their_hint() {
     let config = Consul::acls() + "\nsession_ttl_min = \"12s\"";
     let Some(consul) = Consul::start_with(&config) else {
         return;
@@ -94,14 +94,14 @@ fn refusals_and_risks_are_told_with_their_cure() {
         code == 125 && said.contains("policy") && !said.contains(token),
         "{said}"
     );
-    for (url, cure) in [
+    for (url, hint) in [
         (format!("{url}/v1"), "part of the lock's name"),
         (format!("{url}?ns=team"), "unknown option \"ns\""),
         (with_token.replace("dc1", "far"), "No path to datacenter"),
         (url.replace("consul", "consul+https"), "CONSUL_HTTP_SSL"),
         (url.replace("//", "//me@"), "no users"),
     ] {
-        assert_says(&["--lock", &url, "--name", "job", "--try"], 125, cure);
+        assert_says(&["--lock", &url, "--name", "job", "--try"], 125, hint);
     }
 }
 

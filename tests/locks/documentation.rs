@@ -348,9 +348,9 @@ fn a_leader_reads_its_number_from_etcd_and_from_stubs_of_the_other_tools() {
     ] {
         let bean = format!(r#""State": "{state}", "LastHATransitionTime": {since}, "LastPromisedEpoch": 9"#);
         fake_program(&folder, "curl", &format!(r#"{{"beans": [{{{bean}}}]}}"#));
-        let answer = shell(&folder, &script, &nodes);
+        let response = shell(&folder, &script, &nodes);
         assert_eq!(
-            (answer.code == Some(0), answer.out.ends_with("9\n")),
+            (response.code == Some(0), response.out.ends_with("9\n")),
             (leads, leads)
         );
     }

@@ -38,7 +38,7 @@ fn an_election_of_others_is_followed_for_one_term() {
 }
 
 #[test]
-fn a_job_outlives_single_questions_without_an_answer() {
+fn a_job_outlives_single_questions_without_a_response() {
     let folder = tempfile::tempdir().unwrap();
     // The second question has no answer, and the third one is killed.
     let lock = "exec:echo >> asked; case $(wc -l < asked) in 2) exit 75;; 3) kill -9 $$;; esac; echo 7";
@@ -61,7 +61,7 @@ fn without_any_answer_the_job_gets_term_and_may_clean_up() {
 }
 
 #[test]
-fn a_try_outlasts_a_short_time_without_answers() {
+fn a_try_outlasts_a_short_time_without_responses() {
     let folder = tempfile::tempdir().unwrap();
     let mut command = hold("exec:mkdir asked 2>&- && exit 75; echo 7", &["--try"], "true");
     command.current_dir(folder.path());

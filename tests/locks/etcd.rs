@@ -152,7 +152,7 @@ fn an_idle_etcd_stays_up() {
 }
 
 #[test]
-fn refusals_and_risks_are_told_with_their_cure() {
+fn refusals_and_risks_are_told_with_their_hint() {
     let mut etcd = Setup::members(1).start();
     let url = etcd.endpoint(0).replace("http", "etcd");
     let job = format!("{url}/job");
@@ -162,14 +162,14 @@ fn refusals_and_risks_are_told_with_their_cure() {
         "a sound set-up gets no warning"
     );
     assert_says(&["--lock", &with_login(&job)], 0, "");
-    for (url, cure) in [
+    for (url, hint) in [
         (format!("{url}/2"), "part of the lock's name"),
         (format!("{url},{url}"), "the scheme only once"),
         (format!("{url}?timeout=3"), "unknown option \"timeout\""),
         (format!("{url}?cacert=ca.pem"), "etcds://"),
         (url.replace("etcd", "etcd+grpc"), "etcds://"),
     ] {
-        assert_says(&["--lock", &url, "--name", "job"], 125, cure);
+        assert_says(&["--lock", &url, "--name", "job"], 125, hint);
     }
 
     let set_alarm = |action| {
@@ -212,12 +212,12 @@ fn refusals_and_risks_are_told_with_their_cure() {
 #[test]
 fn the_wrong_scheme_is_told_with_the_right_one() {
     let pki = Pki::new();
-    for (etcd, scheme, cure) in [
+    for (etcd, scheme, hint) in [
         (Etcd::one(), "etcds", "has no TLS, write etcd://"),
         (with_tls(&pki).start(), "etcd", "has TLS, write etcds://"),
     ] {
         let lock = format!("{scheme}://127.0.0.1:{}/job", etcd.members[0].client_port);
-        assert_says(&["--lock", &lock, "--try"], 125, cure);
+        assert_says(&["--lock", &lock, "--try"], 125, hint);
     }
     let (code, said) = run(&[
         "--lock",

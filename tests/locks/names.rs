@@ -203,7 +203,7 @@ fn a_request_through_two_holds_with_different_fields_has_both_locks() {
 }
 
 #[test]
-fn a_write_or_a_claim_under_the_wrong_lock_is_told_with_its_cure() {
+fn a_write_or_a_claim_under_the_wrong_lock_is_told_with_its_hint() {
     let (_stub, gate) = start_with(guarded(RULE));
     assert_writes_only_docs(&gate, "exec:echo 7", &["--lock-name", "locks/docs"]);
     let claim = format!("http://127.0.0.1:{}/docs/a", gate.port);

@@ -252,11 +252,11 @@ fn guarded(url: &str) -> Setup {
 
 #[track_caller]
 fn assert_confirmed(gate: &Gate, bucket: &str, token: &str) {
-    let answer = wait_for("the lock service", || {
+    let response = wait_for("the lock service", || {
         let reply = gate.send(ask("PUT", &format!("/{bucket}/a")).token(token).body("text"));
         (reply.status != 503).then_some(reply)
     });
-    answer.is_ok();
+    response.is_ok();
 }
 
 /// Overwrites a server's files, so that they keep their owner.

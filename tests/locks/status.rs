@@ -146,7 +146,7 @@ fn a_user_of_redis_with_the_rights_for_the_lock_alone_runs_without_a_record() {
     assert_works_without_record(&lock, "ACL SETUSER");
 }
 
-fn assert_works_without_record(lock: &Lock, cure: &str) {
+fn assert_works_without_record(lock: &Lock, hint: &str) {
     let (code, said) = lock.run(&["--no-via"], "true");
     assert!(
         code == 0 && !said.contains("status") && !said.contains("runs"),
@@ -158,7 +158,7 @@ fn assert_works_without_record(lock: &Lock, cure: &str) {
         code == 0 && shown.contains(&holder.words[0]) && !shown.contains("hidden"),
         "{shown}"
     );
-    assert_too_old(lock, "1h", cure);
+    assert_too_old(lock, "1h", hint);
     assert_eq!(holder.finish(), 0);
 }
 

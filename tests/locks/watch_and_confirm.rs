@@ -128,7 +128,7 @@ fn a_holder_that_left_during_a_partition_is_shut_out_after_it() {
     let mut holder = enqueue(&etcd, "a");
     let (_stub, gate) = start_with(setup(&url_of(&network.endpoint()), false));
     wait_for_service(&gate, true);
-    for mode in [Mode::HoldAnswers, Mode::Cut] {
+    for mode in [Mode::HoldResponses, Mode::Cut] {
         write(&gate, holder).is_ok();
         network.set(mode);
         wait_for_service(&gate, false);

@@ -43,23 +43,23 @@ fn a_url_of_zookeeper_has_nothing_that_is_ignored() {
 
 #[test]
 #[ignore = "starts two servers"]
-fn zookeeper_that_refuses_every_session_or_lock_is_reported_with_the_cure() {
+fn zookeeper_that_refuses_every_session_or_lock_is_reported_with_the_hint() {
     let sasl = "enforce.auth.enabled=true\nenforce.auth.schemes=digest\n";
     let local = "tickTime=2000\ninitLimit=10\nsyncLimit=5\nlocalSessionsEnabled=true\n";
-    for (voters, settings, cure) in [
+    for (voters, settings, hint) in [
         (1, sasl, "ZOOKEEPER_AUTH"),
         (2, local, "localSessionsUpgradingEnabled"),
     ] {
         let servers = Zookeeper::start(voters, 0, settings);
         let (code, printed) =
             run(hold(&format!("zookeeper://{}/job", servers.hosts(&[0]))).args(["--wait", "20s"]));
-        assert!(code == 125 && printed.contains(cure), "{printed}");
+        assert!(code == 125 && printed.contains(hint), "{printed}");
     }
 }
 
 #[test]
 #[ignore = "takes minutes"]
-fn zookeeper_may_need_a_second_for_each_answer() {
+fn zookeeper_may_need_a_second_for_each_response() {
     for voters in [1, 3] {
         let servers = Zookeeper::start(voters, 0, "tickTime=2000\ninitLimit=10\nsyncLimit=5\n");
         let wires = servers
@@ -69,7 +69,7 @@ fn zookeeper_may_need_a_second_for_each_answer() {
         let wires: Vec<Forwarder> = wires.collect();
         wires
             .iter()
-            .for_each(|wire| wire.set(Mode::LateAnswers(Duration::from_secs(1))));
+            .for_each(|wire| wire.set(Mode::LateResponses(Duration::from_secs(1))));
         let hosts: Vec<String> = wires
             .iter()
             .map(|wire| format!("127.0.0.1:{}", port_of(wire)))

@@ -1,9 +1,9 @@
 //! Checks the table's index with loom: a reader searches while a writer adds or removes numbers. And
-//! checks the door of an entry that leaves the table.
+//! checks the fast path of an entry that leaves the table.
 
 #[allow(dead_code)]
-#[path = "../../src/decide/fence/door.rs"]
-mod door;
+#[path = "../../src/decide/fence/fast_path.rs"]
+mod fast_path;
 #[path = "../../src/decide/fence/table/index.rs"]
 mod index;
 
@@ -11,15 +11,15 @@ use fencegate_loom::base;
 use loom::sync::Arc;
 use loom::sync::atomic::{AtomicBool, Ordering};
 
-use self::door::{Claim, Door};
-use self::index::Index;
+use self::fast_path::{Claim, FastPath};
+use self::index::EntryIndex;
 
 #[test]
 fn a_reader_finds_every_older_number_and_sees_the_entry_of_a_new_one() {
     // The fourth number makes the index grow.
     for new in [1, 3] {
         loom::model(move || {
-            let shared = Arc::new((Index::with_room_for(0), AtomicBool::new(false)));
+            let shared = Arc::new((EntryIndex::with_room_for(0), AtomicBool::new(false)));
             let (index, has_entry) = &*shared;
             (0..new).for_each(|number| index.add(number, |_| 0));
             let reader = loom::thread::spawn({
@@ -45,11 +45,11 @@ fn explore(scenario: impl Fn() + Sync + Send + 'static) {
 }
 
 /// Whether a reader has missed a number that a removal moves.
-fn misses(find: fn(&Index) -> Option<()>) -> bool {
+fn misses(find: fn(&EntryIndex) -> Option<()>) -> bool {
     let missed = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     let noted = missed.clone();
     explore(move || {
-        let index = Arc::new(Index::with_room_for(0));
+        let index = Arc::new(EntryIndex::with_room_for(0));
         (0..2).for_each(|number| index.add(number, |_| 0));
         let reader = loom::thread::spawn({
             let index = Arc::clone(&index);
@@ -69,38 +69,38 @@ fn only_the_sure_search_finds_a_number_that_moves() {
     ));
 }
 
-/// A write that has found its fence without a pin, while the fence leaves and its door opens for another
+/// A write that has found its fence without a pin, while the fence leaves and its fast path opens for another
 /// resource with the same token.
 #[test]
-fn a_write_never_commits_at_a_door_that_has_retired() {
+fn a_write_never_commits_at_a_fast_path_that_has_retired() {
     const TOKEN: base::Token = base::Token(7);
     explore(|| {
-        let door = Arc::new(Door::new(Some(TOKEN)));
-        let generation = door.touch();
+        let fast_path = Arc::new(FastPath::new(Some(TOKEN)));
+        let generation = fast_path.touch();
         let write = loom::thread::spawn({
-            let door = Arc::clone(&door);
-            move || door.commit_in(Claim::Token(TOKEN), generation)
+            let fast_path = Arc::clone(&fast_path);
+            move || fast_path.commit_in(Claim::Token(TOKEN), generation)
         });
-        door.doze();
-        let has_left = door.retire();
+        fast_path.mark_idle();
+        let has_left = fast_path.retire();
         if has_left {
-            door.renew();
-            door.shut();
-            door.open(Some(TOKEN), true);
+            fast_path.renew();
+            fast_path.shut();
+            fast_path.open(Some(TOKEN), true);
         }
         assert_ne!(write.join().unwrap(), has_left);
     });
 }
 
 #[test]
-fn a_door_that_was_touched_in_time_does_not_retire() {
+fn a_fast_path_that_was_touched_in_time_does_not_retire() {
     loom::model(|| {
-        let door = Arc::new(Door::new(Some(base::Token(7))));
-        door.doze();
+        let fast_path = Arc::new(FastPath::new(Some(base::Token(7))));
+        fast_path.mark_idle();
         let sweeper = loom::thread::spawn({
-            let door = Arc::clone(&door);
-            move || door.retire()
+            let fast_path = Arc::clone(&fast_path);
+            move || fast_path.retire()
         });
-        assert_ne!(door.touch().is_some(), sweeper.join().unwrap());
+        assert_ne!(fast_path.touch().is_some(), sweeper.join().unwrap());
     });
 }

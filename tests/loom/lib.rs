@@ -8,7 +8,19 @@ pub mod decide {
     pub mod fence;
 }
 
-/// Notes a use of the door. The method itself is private to its crate.
-pub fn touch(door: &decide::fence::Door) {
-    door.touch();
+/// Notes a use of the fast path. The method itself is private to its crate.
+pub fn touch(fast_path: &decide::fence::FastPath) {
+    fast_path.touch();
+}
+
+/// Those files re-export their released names from here.
+#[path = "../../src/released"]
+mod released {
+    pub(crate) mod names {
+        pub(crate) mod base;
+
+        pub(crate) mod decide {
+            pub(crate) mod fence {}
+        }
+    }
 }

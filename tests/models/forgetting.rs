@@ -1,10 +1,10 @@
 //! A model of forgetting: requests, the sweeper, the ledger and a crash take turns at one resource.
 //!
-//! The fence is the real [`Core`] and [`Door`]. The steps around it are those of `src/marks/keeper/floors.rs` and
+//! The fence is the real [`FenceCore`] and [`FastPath`]. The steps around it are those of `src/marks/keeper/floors.rs` and
 //! `src/marks/ledger/etcd/floors.rs`. Each mutant breaks one of their orders, and the checker must find that.
 
 use fencegate::base::{Moment, Token};
-use fencegate::decide::fence::{Claim, Comparison, Core, Door};
+use fencegate::decide::fence::{Claim, ClaimComparison, FastPath, FenceCore};
 use stateright::{Checker, Model, Property};
 
 const NOW: Moment = Moment(0);
@@ -40,7 +40,7 @@ enum Job {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 struct State {
     requests: [Request; 3],
-    fence: Option<(Door, Core)>,
+    fence: Option<(FastPath, FenceCore)>,
     floor: Option<Token>,
     /// The mark that the sweeper has found idle.
     idle: Option<Token>,
@@ -64,10 +64,10 @@ enum Action {
     Crash,
 }
 
-fn fence(mark: Option<Token>) -> (Door, Core) {
-    let door = Door::new(mark);
-    let core = Core::at_rest(&door);
-    (door, core)
+fn fence(mark: Option<Token>) -> (FastPath, FenceCore) {
+    let fast_path = FastPath::new(mark);
+    let core = FenceCore::at_rest(&fast_path);
+    (fast_path, core)
 }
 
 impl World {
@@ -108,8 +108,8 @@ impl World {
                     state.late.get_or_insert((token, state.stored_floor));
                 }
                 state.stored_mark = state.stored_mark.max(Some(token));
-                let (door, core) = state.fence.as_mut()?;
-                let next = core.durable(door, true, NOW, NOW).persist;
+                let (fast_path, core) = state.fence.as_mut()?;
+                let next = core.durable(fast_path, true, NOW, NOW).persist;
                 state.queue.extend(next.map(|persist| Job::Raise(persist.token)));
             }
             Job::Delete(token) => {
@@ -124,21 +124,21 @@ impl World {
 }
 
 fn arrive(state: &mut State, at: usize, floor: Option<Token>) -> Option<Request> {
-    let (token, (door, core)) = (TOKENS[at], state.fence.as_mut()?);
+    let (token, (fast_path, core)) = (TOKENS[at], state.fence.as_mut()?);
     if core.highest().is_none() && Some(token) < floor {
         return Some(Request::Ended);
     }
     match core.compare(Claim::Token(token)) {
-        Comparison::Stale { .. } | Comparison::Missing => {}
-        Comparison::Pending => return None,
-        Comparison::Raise => {
-            let persist = core.raise(door, token, NOW, NOW).persist;
+        ClaimComparison::Stale { .. } | ClaimComparison::Missing => {}
+        ClaimComparison::Pending => return None,
+        ClaimComparison::Raise => {
+            let persist = core.raise(fast_path, token, NOW, NOW).persist;
             state
                 .queue
                 .extend(persist.map(|persist| Job::Raise(persist.token)));
             return Some(state.requests[at]);
         }
-        Comparison::Equal => state.is_broken |= state.admitted.replace(token) > Some(token),
+        ClaimComparison::Equal => state.is_broken |= state.admitted.replace(token) > Some(token),
     }
     Some(Request::Ended)
 }

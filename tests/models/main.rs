@@ -1,12 +1,12 @@
 //! Model checks: every state of small worlds is explored. The models call the gate's real functions for
 //! fences, for ownership and for several active gates.
 
-mod crew;
 mod fence;
 mod forgetting;
+mod membership;
 mod ownership;
 mod paused;
-mod sightings;
+mod probe_results;
 
 /// The gate's own source files, because the model of several gates needs what is not public. `.ci/models` skips their
 /// unit tests, which run with the library.
@@ -18,8 +18,8 @@ mod sightings;
     reason = "the gate's shell uses more of it"
 )]
 mod decide {
-    pub mod crew;
     pub mod fence;
+    pub mod membership;
     pub mod resource;
 
     pub use fencegate::decide::owner;
@@ -33,5 +33,15 @@ mod base {
         pub use std::thread::yield_now;
 
         pub use fencegate::base::atomic::*;
+    }
+}
+
+/// Those files re-export their released names from here. The models use none.
+mod released {
+    pub mod names {
+        pub mod decide {
+            pub mod fence {}
+            pub mod membership {}
+        }
     }
 }

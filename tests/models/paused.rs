@@ -1,16 +1,16 @@
 //! Model checks of a gate that is paused between its check of the ownership and its send (S16).
 //!
-//! The gate runs the real `KillTime`. It has two threads that send, and one that renews the lease. Time can pass between
+//! The gate runs the real `KillDeadline`. It has two threads that send, and one that renews the lease. Time can pass between
 //! any two of their steps, which is a pause. Another gate can depose this one at any time, because a lease can end early.
 
 use std::collections::HashSet;
 use std::time::Duration;
 
-use self::kill_time::{GRACE, KillTime};
+use self::kill_deadline::{GRACE, KillTime};
 use crate::base::Moment;
 
-#[path = "../../src/decide/owner/kill_time.rs"]
-mod kill_time;
+#[path = "../../src/decide/owner/kill_deadline.rs"]
+mod kill_deadline;
 
 const TICK: Duration = GRACE;
 const LEASE: Duration = TICK.saturating_mul(2);
@@ -110,8 +110,8 @@ impl Model {
             }
         };
         let is_valid = state.valid_until.is_some_and(|until| state.now < until);
-        let has_lapsed = state.valid_until.is_some() && !is_valid;
-        let has_work = has_lapsed || !state.steps.is_empty() || state.threads != [Thread::default(); 2];
+        let has_expired = state.valid_until.is_some() && !is_valid;
+        let has_work = has_expired || !state.steps.is_empty() || state.threads != [Thread::default(); 2];
         when(state.now.since(Moment(0)) < END, &|next| {
             next.now = next.now.plus(TICK);
             next.was_paused |= has_work;
@@ -119,8 +119,8 @@ impl Model {
         let is_deposed = state.written_off_at.is_some();
         when(!is_deposed, &|next| self.write_off(next, LEASE));
         let is_free = state.steps.is_empty() && !state.is_over;
-        when(is_free && !is_deposed && !has_lapsed, &|next| self.renew(next));
-        when(is_free && has_lapsed, &|next| self.stop(next));
+        when(is_free && !is_deposed && !has_expired, &|next| self.renew(next));
+        when(is_free && has_expired, &|next| self.stop(next));
         when(is_free, &|next| {
             self.stop(next);
             next.steps.push(Step::Resign);

@@ -8,7 +8,7 @@ fn direct_lets_the_job_reach_only_the_named_servers_at_a_caught_port() {
 }
 
 #[test]
-fn the_named_cures_protect_a_store_whose_addresses_change_all_the_time() {
+fn the_named_hints_protect_a_store_whose_addresses_change_all_the_time() {
     on_several_hosts("addresses.py", "changing");
 }
 

@@ -14,7 +14,7 @@ fn the_printed_steps_protect_mariadb_and_webdav() {
 }
 
 #[test]
-fn a_client_of_mariadb_11_gets_tls_on_a_safe_way_and_else_the_cure() {
+fn a_client_of_mariadb_11_gets_tls_on_a_safe_way_and_else_the_hint() {
     python_with(&["MySQLdb"]);
     if mariadb_11().is_some() {
         on_several_hosts("mariadb_tls.py", "each_way");
@@ -48,10 +48,10 @@ fn it_only_reads_and_overwrites_nothing() {
         (format!("{good}/inner/"), "name only one"),
         ("orders".into(), "no URL"),
     ];
-    for (url, cure) in wrong {
+    for (url, hint) in wrong {
         let output = init(&format!("{good} {url}"));
         assert!(
-            output.failed().err.contains(cure) && !output.err.contains(PASSWORD),
+            output.failed().err.contains(hint) && !output.err.contains(PASSWORD),
             "{output:?}"
         );
         assert!(!file.exists());

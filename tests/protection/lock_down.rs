@@ -69,7 +69,7 @@ fn each_spelling_of_an_upstream_gets_the_secret_once_and_keeps_its_text() {
 }
 
 #[test]
-fn what_has_no_step_gets_its_cure_and_hides_no_other_step() {
+fn what_has_no_step_gets_its_hint_and_hides_no_other_step() {
     let (job, store) = (Job::new(), server("nginx/1.22"));
     let files = format!(
         "- {{ name: files, bind: ':1', upstream: {{ url: 'http://127.0.0.1:{}' }}, {RULES} }}",
@@ -82,10 +82,10 @@ fn what_has_no_step_gets_its_cure_and_hides_no_other_step() {
     );
     let each_account = "- { name: sql, bind: ':2', protocol: postgres, upstream: { url: 'tcp://127.0.0.1:1' }, \
         rules: [{ name: all, resource: b, token: { startup_option: fencegate.token } }] }";
-    for (more, cure) in [(&*down, "listener down"), (each_account, "`user: NAME`")] {
+    for (more, hint) in [(&*down, "listener down"), (each_account, "`user: NAME`")] {
         let output = lock_down(&job, &file(more), "");
         assert!(
-            output.failed().err.contains(cure) && output.out.contains(r"\Q/lake/\E"),
+            output.failed().err.contains(hint) && output.out.contains(r"\Q/lake/\E"),
             "{output:?}"
         );
     }
@@ -94,7 +94,7 @@ fn what_has_no_step_gets_its_cure_and_hides_no_other_step() {
     assert!(output.is_fine().out.contains("saddr 10.1.0.0/16 accept") && !output.out.contains("nginx"));
     let in_etcd = "store: { kind: etcd, endpoints: ['http://127.0.0.1:1'] }";
     let weak_secret = file("").replace("url:", "referer_file: short, url:");
-    for (text, words, cure) in [
+    for (text, words, hint) in [
         (file(""), "typo", "only files"),
         (file(""), "--run files", "no script"),
         (file(""), "--gate 10.0.0.0/8", "single addresses"),
@@ -108,6 +108,6 @@ fn what_has_no_step_gets_its_cure_and_hides_no_other_step() {
     ] {
         fs::write(job.locks.folder.path().join("fence.long"), "0123456789abcdef").unwrap();
         let output = lock_down(&job, &text, words);
-        assert!(output.failed().err.contains(cure), "{output:?}");
+        assert!(output.failed().err.contains(hint), "{output:?}");
     }
 }

@@ -108,8 +108,8 @@ impl Verified {
     }
 
     #[track_caller]
-    fn fails(&self, check: &str, cure: &str) {
-        self.has(check, "fails", cure);
+    fn fails(&self, check: &str, hint: &str) {
+        self.has(check, "fails", hint);
         assert_eq!(self.output.code, Some(1));
     }
 

@@ -33,10 +33,10 @@ fn each_protocol_has_its_own_refusal() {
         ),
     ] {
         let gate = closed_gate(protocol, None, &store);
-        let answer = answer_to(&gate, sent).unwrap();
-        let text = String::from_utf8_lossy(&answer);
+        let response = answer_to(&gate, sent).unwrap();
+        let text = String::from_utf8_lossy(&response);
         assert!(
-            answer.starts_with(start) && text.contains(SAID),
+            response.starts_with(start) && text.contains(SAID),
             "{protocol}: {text}"
         );
         assert!(fences(&gate).is_empty());
@@ -101,7 +101,7 @@ fn a_job_that_ignores_the_refusal_of_its_write_still_fails() {
 }
 
 #[test]
-fn only_a_few_connections_get_an_answer_at_a_time() {
+fn only_a_few_connections_get_a_response_at_a_time() {
     let store = store();
     let gate = closed_gate("http", None, &store);
     gate.send(put("/b/k", 9)).is(403, "host-not-allowed");
@@ -140,8 +140,8 @@ fn connect(gate: &Gate) -> TcpStream {
 }
 
 fn answer_to(gate: &Gate, sent: &[u8]) -> Result<Vec<u8>, ErrorKind> {
-    let (mut stream, mut answer) = (connect(gate), Vec::new());
+    let (mut stream, mut response) = (connect(gate), Vec::new());
     stream.write_all(sent).unwrap();
-    stream.read_to_end(&mut answer).map_err(|error| error.kind())?;
-    Ok(answer)
+    stream.read_to_end(&mut response).map_err(|error| error.kind())?;
+    Ok(response)
 }

@@ -63,7 +63,7 @@ fn claims_find_a_post_that_gets_past_the_fence_and_raise_no_other_mark() {
     let only = |methods: &str| RULE.replace("key}\" }", &format!("key}}\", methods: [{methods}] }}"));
     let files = only("PUT, DELETE");
     let posts = only("POST").replace("name: bucket", "name: posts");
-    for (setup, cure) in [
+    for (setup, hint) in [
         (
             Setup::rules(&files).listener("unmatched: { writes: pass }"),
             "POST passes without a fence",
@@ -78,7 +78,7 @@ fn claims_find_a_post_that_gets_past_the_fence_and_raise_no_other_mark() {
         ),
     ] {
         let gate = setup.start(store.port);
-        job.verify(&orders(gate.port)).fails("late-write", cure);
+        job.verify(&orders(gate.port)).fails("late-write", hint);
         assert_eq!(fences(&gate).len(), 1);
     }
     job.verify(&orders(Setup::rules(&files).start(store.port).port))

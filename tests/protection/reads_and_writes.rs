@@ -16,7 +16,7 @@ const RULES: &str = r#"
 const LOST: &str = "-H 'x-stub-drop: never'";
 
 #[test]
-fn the_rule_decides_whether_a_lost_answer_is_a_lost_write() {
+fn the_rule_decides_whether_a_lost_response_is_a_lost_write() {
     let job = Job::new();
     let by_listener = "\n      - { name: all, match: {}, resource: all, token: { header: Fencing-Token } }";
     let (_store, by_rule) = start_with(Setup::rules(RULES).settle_after("100ms"));
@@ -70,7 +70,7 @@ fn the_rule_decides_whether_a_lost_answer_is_a_lost_write() {
 }
 
 #[test]
-fn a_get_that_writes_is_missing_if_the_gate_dies_before_its_answer() {
+fn a_get_that_writes_is_missing_if_the_gate_dies_before_its_response() {
     let job = Job::new();
     for (path, code) in [("page.php", 76), ("rpc?_method=DELETE", 76), ("other", 0)] {
         let rules = RULES.replace("safe_methods: [POST]", "safe_methods: [GET, POST]");

@@ -86,7 +86,7 @@ fn a_file_that_can_not_take_the_job_stays_as_it_is() {
         "/a/{*rest}' }, resource: a",
         "/a/{one}/{two}' }, resource: '{one}/{two}'",
     );
-    for (before, cure) in [
+    for (before, hint) in [
         (
             format!("version: 1\n<<: {{ listeners: [{{ {listener} }}] }}"),
             "plain lists",
@@ -98,7 +98,7 @@ fn a_file_that_can_not_take_the_job_stays_as_it_is() {
         ("version: 1\nlisteners: 7".into(), "fence.yaml:2"),
     ] {
         let (output, after) = add(&job, &before, store.port);
-        assert!(output.failed().err.contains(cure), "{output:?}");
+        assert!(output.failed().err.contains(hint), "{output:?}");
         assert_eq!(after, before);
     }
     let output = run(&mut job.command("init --add -o typo.yaml http://127.0.0.1:1/a"));

@@ -56,9 +56,9 @@ fn a_typo_in_a_rule_and_an_observing_rule_are_found() {
             "--header",
         ),
     ];
-    for (setup, check, cure) in mistakes {
+    for (setup, check, hint) in mistakes {
         job.verify(&orders(setup.start(store.port).port))
-            .fails(check, cure);
+            .fails(check, hint);
     }
     let gate = Setup::rules(&rule_with(&in_header, "missing: pass")).start(store.port);
     job.verify(&format!("{} --no-lock-name --header Epoch", orders(gate.port)))

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::harness::gate::{Gate, PATIENCE, Pki, sleep_until};
+use crate::harness::gate::{Gate, Pki, TIMEOUT, sleep_until};
 use crate::harness::redis::{
     Client, RULES, Server, aborts_at_misplaced_commands, fences, lacks_before_7, says, setup, start,
     start_with, until, waiting, written,
@@ -219,7 +219,7 @@ fn a_half_command_and_one_that_waits_unfenced_do_not_hold_up_a_stop() {
     waits.send("WAIT 1 0");
     let begun = Instant::now();
     assert_eq!(gate.stop(), Some(0));
-    assert!(begun.elapsed() < PATIENCE);
+    assert!(begun.elapsed() < TIMEOUT);
     assert_eq!(
         [half.reply(), reads.reply(), waits.reply()],
         ["END", "END", "END"]
@@ -631,6 +631,6 @@ fn a_blocking_pop_is_ended_also_after_the_server_has_closed_what_was_idle() {
     assert_eq!(server.client().ask("CONFIG SET timeout 0"), "+OK");
     let begun = Instant::now();
     assert_eq!(new.ask("SET orders:1 a"), "+OK");
-    assert!(begun.elapsed() < PATIENCE / 2, "{}", gate.log());
+    assert!(begun.elapsed() < TIMEOUT / 2, "{}", gate.log());
     says(&old.reply(), &["-FENCED stale token 1 < 2"]);
 }

@@ -4,7 +4,7 @@ use crate::harness::backends;
 use crate::harness::gate::sessions::wait_for_metric;
 use std::time::{Duration, Instant};
 
-use crate::harness::gate::{self, PATIENCE};
+use crate::harness::gate::{self, TIMEOUT};
 use crate::harness::redis::{
     Client, RULES, Server, lacks_before_7, says, setup, start, start_with, until, waiting, written,
 };
@@ -867,7 +867,7 @@ fn write_until_refused(port: u16, mut seed: u64, token: u64) {
         return;
     };
     drop(socket);
-    let end = Instant::now() + PATIENCE.min(Duration::from_millis(600));
+    let end = Instant::now() + TIMEOUT.min(Duration::from_millis(600));
     let mut client = Client::of(port);
     if client.ask(&format!("FENCE {token}")) != "+OK" {
         return;

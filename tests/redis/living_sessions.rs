@@ -2,7 +2,7 @@
 
 use crate::harness::etcd::{Etcd, Forwarder, Mode};
 use crate::harness::gate::sessions::wait_for_metric;
-use crate::harness::gate::{Gate, PATIENCE, Setup, ask};
+use crate::harness::gate::{Gate, Setup, TIMEOUT, ask};
 use crate::harness::redis::{Client, RULES, Server, setup, until, waiting};
 use crate::harness::relay::{Relay, Way};
 
@@ -12,7 +12,7 @@ fn session_that_was_lost_while_etcd_was_away_is_ended_before_the_new_holder_pass
         "user default on nopass +command +ping",
         "user job on >pw ~* +@all",
     ]);
-    let (etcd, relay) = (Etcd::one(), Relay::before(server.port, 1, 10 * PATIENCE));
+    let (etcd, relay) = (Etcd::one(), Relay::before(server.port, 1, 10 * TIMEOUT));
     let to_etcd = Forwarder::before(etcd.endpoint(0).rsplit(':').next().unwrap().parse().unwrap());
     let [one, other] = [to_etcd.endpoint(), etcd.endpoint(0)].map(|endpoint| {
         let store = format!("{{ kind: etcd, endpoints: [{endpoint:?}], active: all }}");
@@ -34,7 +34,7 @@ fn session_that_was_lost_while_etcd_was_away_is_ended_before_the_new_holder_pass
     assert_eq!(old.ask("SET orders:1 first"), "+OK");
     etcd.control().prevent_retirement("/fencegate/default/");
     to_etcd.set(Mode::Cut);
-    relay.hold_open(Way::Up, 2 * PATIENCE, 1);
+    relay.hold_open(Way::Up, 2 * TIMEOUT, 1);
     assert_eq!(old.ask("SET orders:1 late"), "END");
     one.wait_for_log("there is no proof");
     wait_for_metric(&one, "fencegate_in_doubt_writes", &[], 0.0);

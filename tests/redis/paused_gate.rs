@@ -175,7 +175,7 @@ fn a_gate_that_has_lost_etcd_lives_also_through_a_later_pause() {
         let gate = setup(&way.endpoint(), active).start(server.port);
         insist(&gate, 33);
         way.set(Mode::Hold);
-        gate.wait_for_log(fencegate::observe::record::LAPSED);
+        gate.wait_for_log(fencegate::observe::record::LEASE_EXPIRED);
         for signal in [libc::SIGSTOP, libc::SIGCONT] {
             // Longer than the time that the timer leaves after the lease.
             std::thread::sleep(Duration::from_secs(3));

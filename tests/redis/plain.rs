@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Instant;
 
-use crate::harness::gate::{self, PATIENCE};
+use crate::harness::gate::{self, TIMEOUT};
 use crate::harness::redis::{self, Client, Server, lacks_before_7, setup, start_with, until};
 
 /// With this rule, everything passes without a token.
@@ -22,7 +22,7 @@ fn garbage_ends_the_connection_also_of_a_client_that_does_not_stop_sending() {
     let (_server, gate) = start();
     let mut socket = TcpStream::connect(("127.0.0.1", gate.port)).unwrap();
     socket.write_all(b"*\0").unwrap();
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while socket.write_all(b"payload\n").is_ok() {
         assert!(Instant::now() < end, "the gate still accepts bytes");
     }
@@ -144,7 +144,7 @@ fn a_replica_reads_through_the_gate_and_tells_how_far_it_has_come() {
 fn a_connection_that_carries_the_servers_writes_takes_none() {
     let (server, gate) = start();
     let mut socket = TcpStream::connect(("127.0.0.1", gate.port)).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     socket.write_all(b"SYNC\r\nSET sneaked in\r\n").unwrap();
     let mut received = Vec::new();
     // The connection ends with a reset, after the data that was sent before.

@@ -418,9 +418,9 @@ fn a_missing_right_and_a_wrong_password_of_the_gates_user_are_told_at_once() {
         .upstream("username: gate")
         .upstream(&format!("password_file: {}", password.display()))
         .start(server.port);
-    let trouble = || gate.metric("fencegate_upstream_trouble", &[]);
+    let error = || gate.metric("fencegate_upstream_trouble", &[]);
     gate.wait_for_log("grant it +client|kill and +client|unblock");
-    assert_eq!(trouble(), 1.0);
+    assert_eq!(error(), 1.0);
     assert_eq!(
         server
             .client()
@@ -428,11 +428,11 @@ fn a_missing_right_and_a_wrong_password_of_the_gates_user_are_told_at_once() {
         "+OK"
     );
     gate.wait_for_log("the gate's own login works again");
-    assert_eq!(trouble(), 0.0);
+    assert_eq!(error(), 0.0);
     std::fs::write(&password, "wrong").unwrap();
     gate.reload();
     gate.wait_for_log("it refuses the login; check upstream.username and upstream.password_file");
-    until(|| trouble() == 1.0);
+    until(|| error() == 1.0);
 }
 
 #[test]

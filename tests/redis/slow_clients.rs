@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use socket2::SockRef;
 
-use crate::harness::gate::PATIENCE;
+use crate::harness::gate::TIMEOUT;
 use crate::harness::redis::{Client, RULES, setup, start, start_with, until};
 
 #[test]
@@ -18,7 +18,7 @@ fn a_slow_reader_is_not_idle_and_an_idle_client_is_logged() {
     let value = "v".repeat(PIECES * PIECE - "$1048564\r\n\r\n".len());
     server.client().ask(&format!("SET large {value}"));
     let mut client = TcpStream::connect(("127.0.0.1", gate.port)).unwrap();
-    client.set_read_timeout(Some(PATIENCE)).unwrap();
+    client.set_read_timeout(Some(TIMEOUT)).unwrap();
     SockRef::from(&client).set_recv_buffer_size(4 * PIECE).unwrap();
     client.write_all(b"GET large\r\n").unwrap();
     for _ in 0..PIECES {

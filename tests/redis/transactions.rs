@@ -143,7 +143,7 @@ fn a_read_with_a_new_token_waits_for_older_writes() {
 }
 
 #[test]
-fn a_misplaced_token_is_an_error_with_its_cure() {
+fn a_misplaced_token_is_an_error_with_its_hint() {
     let (server, gate) = start();
     let opening =
         "HELLO 3 SETNAME pool; CLIENT SETNAME pool; PING; SELECT 1; INFO server; CLIENT ID; SELECT 0";

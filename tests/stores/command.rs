@@ -65,12 +65,12 @@ fn an_export_that_is_killed_leaves_the_store_as_it_was() {
         let store = ConfiguredStore::new();
         store.fill(SETTLE, true);
         let opened = open_with(&store.folder(), SETTLE).unwrap();
-        let answers: Vec<_> = (0..2000)
+        let responses: Vec<_> = (0..2000)
             .map(|n| ledger::submit(&opened.ledger, raise(&format!("more/{n}"), 1)))
             .collect();
-        answers
+        responses
             .into_iter()
-            .for_each(|answer| answer.recv().unwrap().unwrap());
+            .for_each(|response| response.recv().unwrap().unwrap());
         opened.ledger.close(clean).unwrap();
         drop(opened);
         let before = store.bytes();
@@ -313,12 +313,12 @@ fn an_earlier_export_is_never_written_over() {
 fn an_import_that_is_killed_is_found_whole_or_not_at_all() {
     let from = ConfiguredStore::new();
     let opened = open(&from.folder()).unwrap();
-    let answers: Vec<_> = (0..3000)
+    let responses: Vec<_> = (0..3000)
         .map(|n| ledger::submit(&opened.ledger, raise(&format!("r/{n}"), 7)))
         .collect();
-    answers
+    responses
         .into_iter()
-        .for_each(|answer| answer.recv().unwrap().unwrap());
+        .for_each(|response| response.recv().unwrap().unwrap());
     opened.ledger.close(true).unwrap();
     drop(opened);
     from.run_ok(&["export", "marks.jsonl"]);

@@ -10,7 +10,7 @@ use crate::harness::etcd::{Etcd, Instance, raise, reset, settings, wait_for};
 use crate::stores::configured_store::{ConfiguredStore, SETTLE};
 use fencegate::marks::ledger::Ledger;
 use fencegate::marks::ledger::SettleAfter;
-use fencegate::marks::ledger::etcd::Settings;
+use fencegate::marks::ledger::etcd::EtcdLedgerSettings;
 use serde_json::Value;
 
 const PREFIX: &str = "/fencegate/moved/";
@@ -24,7 +24,7 @@ fn etcd_store(etcd: &Etcd) -> ConfiguredStore {
 
 /// An instance with the same prefix.
 fn instance(etcd: &Etcd) -> Instance {
-    Instance::start(Settings {
+    Instance::start(EtcdLedgerSettings {
         prefix: PREFIX.to_owned(),
         settle_after: SettleAfter::new(Duration::from_secs(7)),
         ..settings(etcd.endpoints())
@@ -174,12 +174,12 @@ fn an_import_that_is_killed_is_unclean_and_goes_on_when_it_is_done_again() {
     let etcd = Etcd::one();
     let (from, shared) = (ConfiguredStore::new(), etcd_store(&etcd));
     let opened = ledger::open(&from.folder()).unwrap();
-    let answers: Vec<_> = (0..5000)
+    let responses: Vec<_> = (0..5000)
         .map(|n| ledger::submit(&opened.ledger, raise(&format!("r/{n}"), 7)))
         .collect();
-    answers
+    responses
         .into_iter()
-        .for_each(|answer| answer.recv().unwrap().unwrap());
+        .for_each(|response| response.recv().unwrap().unwrap());
     opened.ledger.close(false).unwrap();
     drop(opened);
     shared.write("marks.jsonl", from.run_ok(&["export"]));

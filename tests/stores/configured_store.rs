@@ -6,8 +6,8 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use fencegate::base::{Token, TokenFormat};
-use fencegate::marks::ledger::file::Offline;
-use fencegate::marks::ledger::{Change, Contents, Ledger, Mark};
+use fencegate::marks::ledger::file::OfflineLedger;
+use fencegate::marks::ledger::{Ledger, LedgerContents, Mark, MarkChange};
 
 use crate::stores::ledger::{change, fast_folder, open_with, raise, reset};
 
@@ -62,7 +62,7 @@ impl ConfiguredStore {
             reset("b", 3, "a typo"),
             reset("b", 4, "another\none"),
             raise("b", 9),
-            Change::Raise {
+            MarkChange::Raise {
                 name: "c".into(),
                 mark: pair,
             },
@@ -101,8 +101,8 @@ impl ConfiguredStore {
         (String::from_utf8(output.stderr).unwrap(), code)
     }
 
-    pub fn contents(&self) -> Contents {
-        Offline::look(&self.folder()).unwrap()
+    pub fn contents(&self) -> LedgerContents {
+        OfflineLedger::look(&self.folder()).unwrap()
     }
 
     /// The content of each file of the store.

@@ -1,4 +1,4 @@
-//! The ledger in etcd, with a real etcd: marks, ownership and take-over. `etcd_trouble.rs` has the tests in
+//! The ledger in etcd, with a real etcd: marks, ownership and take-over. `etcd_faults.rs` has the tests in
 //! which etcd itself fails.
 
 use std::sync::atomic::Ordering;
@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use crate::harness::etcd::instance::{PREFIX, SETTLE, shown};
 use crate::harness::etcd::{
-    Etcd, Forwarder, Instance, Mode, PATIENCE, Setup, brief, mark, raise, reset, settings, wait_for,
+    Etcd, Forwarder, Instance, Mode, Setup, TIMEOUT, brief, mark, raise, reset, settings, wait_for,
 };
-use fencegate::marks::ledger::etcd::{Event, NAME_BYTES_MAX, Reader, Role, adopt};
-use fencegate::marks::ledger::{Ledger, SettleAfter, StoreError};
+use fencegate::marks::ledger::etcd::{NAME_BYTES_MAX, OwnershipEvent, OwnershipRole, PrefixReader, adopt};
+use fencegate::marks::ledger::{Ledger, LedgerError, SettleAfter};
 
 #[test]
 fn a_new_prefix_counts_as_clean_and_is_marked_dirty_while_it_is_owned() {
@@ -24,7 +24,7 @@ fn a_new_prefix_counts_as_clean_and_is_marked_dirty_while_it_is_owned() {
         marker.contains(r#""clean":false,"settle_after_ms":7000"#),
         "{marker}"
     );
-    assert_eq!(instance.agent.status().role, Role::Owner);
+    assert_eq!(instance.agent.status().role, OwnershipRole::Owner);
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn what_was_acknowledged_is_there_for_the_next_owner_after_a_clean_stop() {
     }
     owner.ledger.close(true).unwrap();
     assert!(!owner.ledger.owned());
-    assert!(matches!(owner.make(raise("a", 9)), Err(StoreError::NotOwner)));
+    assert!(matches!(owner.make(raise("a", 9)), Err(LedgerError::NotOwner)));
     assert_eq!(etcd.control().get(&format!("{PREFIX}owner")), None);
     assert!(
         first.next().is_none(),
@@ -97,10 +97,10 @@ fn names_as_long_as_requests_allow_are_taken_and_longer_ones_are_refused_clearly
     let error = owner.make(raise(&format!("{}x", name(1)), 1)).unwrap_err();
     assert!(error.to_string().contains("131073 bytes"), "{error}");
     // On a busy machine, a small etcd may need more time for five megabytes than the timeout of one request.
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     let scanned = loop {
         match owner.ledger.scan("", None, 100) {
-            Err(StoreError::Away(_)) if Instant::now() < end => {}
+            Err(LedgerError::Away(_)) if Instant::now() < end => {}
             scanned => break scanned.unwrap(),
         }
     };
@@ -182,7 +182,7 @@ fn one_of_two_owns_and_the_other_comes_when_it_ends() {
     let mut second = Instance::start(second);
     wait_for("a standby that knows the owner", || {
         let status = second.agent.status();
-        (status.role == Role::Standby && status.owner.as_deref() == Some("a gate")).then_some(())
+        (status.role == OwnershipRole::Standby && status.owner.as_deref() == Some("a gate")).then_some(())
     });
     assert!(second.is_quiet());
     owner.ledger.close(true).unwrap();
@@ -207,7 +207,7 @@ fn an_instance_that_is_cut_off_is_no_owner_before_another_one_is() {
     assert!(!owner.ledger.owned());
     let (next, _second) = taken.join().unwrap();
     assert!(!next.found.clean);
-    assert!(matches!(first.next(), Some(Event::Lapsed)));
+    assert!(matches!(first.next(), Some(OwnershipEvent::Lapsed)));
     path.set(Mode::Pass);
     first.ended();
     assert!(owner.ledger.over().is_some());
@@ -217,7 +217,7 @@ fn an_instance_that_is_cut_off_is_no_owner_before_another_one_is() {
 }
 
 #[test]
-fn a_lease_that_is_revoked_ends_the_tenure_and_the_instance_stands_again() {
+fn a_lease_that_is_revoked_ends_the_term_and_the_instance_stands_again() {
     let etcd = Etcd::one();
     let (mut instance, owner) = Instance::owning(brief(etcd.endpoints()));
     let control = etcd.control();
@@ -234,7 +234,7 @@ fn a_lease_that_is_revoked_ends_the_tenure_and_the_instance_stands_again() {
 }
 
 #[test]
-fn an_owners_key_that_is_deleted_by_hand_ends_the_tenure() {
+fn an_owners_key_that_is_deleted_by_hand_ends_the_term() {
     let etcd = Etcd::one();
     let (mut instance, owner) = Instance::owning(brief(etcd.endpoints()));
     etcd.control().delete(&format!("{PREFIX}owner"));
@@ -246,7 +246,7 @@ fn an_owners_key_that_is_deleted_by_hand_ends_the_tenure() {
 }
 
 #[test]
-fn a_mark_that_somebody_else_has_written_ends_the_tenure() {
+fn a_mark_that_somebody_else_has_written_ends_the_term() {
     let etcd = Etcd::one();
     let (mut instance, owner) = Instance::owning(settings(etcd.endpoints()));
     owner.make(raise("a", 5)).unwrap();
@@ -265,8 +265,8 @@ fn a_raise_whose_answer_was_lost_is_read_again_and_never_lands_twice() {
     let path = Forwarder::before(etcd.members[0].client_port);
     let (_instance, owner) = Instance::owning(settings(vec![path.endpoint()]));
     owner.make(raise("a", 1)).unwrap();
-    path.set(Mode::HoldAnswers);
-    let answer = owner.submit(raise("a", 5));
+    path.set(Mode::HoldResponses);
+    let response = owner.submit(raise("a", 5));
     let control = etcd.control();
     wait_for("the raise in etcd", || {
         control
@@ -274,7 +274,7 @@ fn a_raise_whose_answer_was_lost_is_read_again_and_never_lands_twice() {
             .filter(|value| value.contains(r#""5""#))
     });
     assert!(
-        answer.recv().unwrap().is_err(),
+        response.recv().unwrap().is_err(),
         "the answer was lost, so the result is unknown"
     );
     path.set(Mode::Pass);
@@ -367,7 +367,7 @@ fn an_agent_that_is_stopped_gives_the_prefix_up_as_unclean() {
     let (first, owner) = Instance::owning(settings(etcd.endpoints()));
     first.agent.stop();
     assert!(!owner.ledger.owned());
-    assert!(matches!(owner.make(raise("a", 1)), Err(StoreError::NotOwner)));
+    assert!(matches!(owner.make(raise("a", 1)), Err(LedgerError::NotOwner)));
     assert!(owner.ledger.close(true).is_err());
     let (_next_agent, next) = Instance::owning(settings(etcd.endpoints()));
     assert!(!next.found.clean);
@@ -376,11 +376,11 @@ fn an_agent_that_is_stopped_gives_the_prefix_up_as_unclean() {
 #[test]
 fn a_reader_sees_one_revision_and_owns_nothing() {
     let etcd = Etcd::one();
-    let unused = Reader::open(settings(etcd.endpoints())).unwrap();
+    let unused = PrefixReader::open(settings(etcd.endpoints())).unwrap();
     assert!(unused.view().found.is_none() && unused.view().owner.is_none());
     let (_instance, owner) = Instance::owning(settings(etcd.endpoints()));
     owner.make(raise("a", 5)).unwrap();
-    let reader = Reader::open(settings(etcd.endpoints())).unwrap();
+    let reader = PrefixReader::open(settings(etcd.endpoints())).unwrap();
     owner.make(raise("a", 6)).unwrap();
     owner.make(raise("b", 6)).unwrap();
     assert_eq!(reader.scan("", None, 9).unwrap(), [("a".to_owned(), mark(5))]);
@@ -397,7 +397,7 @@ fn a_reader_sees_one_revision_and_owns_nothing() {
 #[test]
 fn settings_that_can_not_be_used_are_refused_by_name() {
     let mut bad = settings(vec![]);
-    let refused = |settings| match fencegate::marks::ledger::etcd::Agent::start(
+    let refused = |settings| match fencegate::marks::ledger::etcd::EtcdAgent::start(
         settings,
         std::sync::Arc::new(|_| ()),
         tokio::sync::mpsc::unbounded_channel().0,

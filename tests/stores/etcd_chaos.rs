@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::harness::etcd::{self, Etcd, Forwarder, Instance, Mode, raise, settings};
 use fencegate::marks::ledger::Ledger;
-use fencegate::marks::ledger::etcd::{EtcdLedger, Event};
+use fencegate::marks::ledger::etcd::{EtcdLedger, OwnershipEvent};
 
 /// The highest acknowledged token of each resource, and the time of its acknowledgement. Both instances share
 /// it.
@@ -49,7 +49,7 @@ fn two_instances_on_bad_ways_never_own_at_once_and_lose_no_mark() {
             let forwarder = &forwarders[(draw(&mut random) % 2) as usize];
             forwarder.set(match draw(&mut random) % 5 {
                 0 => Mode::Hold,
-                1 => Mode::HoldAnswers,
+                1 => Mode::HoldResponses,
                 2 => Mode::Cut,
                 _ => Mode::Pass,
             });
@@ -81,7 +81,7 @@ fn run_instance(
     let mut instance = Instance::start(settings);
     let mut token = 0;
     while !seen.over.load(Ordering::Relaxed) {
-        if let Some(Event::Elected {
+        if let Some(OwnershipEvent::Elected {
             ledger,
             marks,
             answered_at,
@@ -111,12 +111,12 @@ fn run_instance(
         };
         token += 1;
         let name = format!("r{}", token % 7);
-        let (send, answer) = std::sync::mpsc::channel();
+        let (send, response) = std::sync::mpsc::channel();
         ledger.submit(
             raise(&name, token),
             Box::new(move |result| drop(send.send(result))),
         );
-        if answer.recv().unwrap().is_ok() {
+        if response.recv().unwrap().is_ok() {
             let mut acknowledged = acknowledged.lock().unwrap();
             let highest = acknowledged.entry(name).or_insert((0, Instant::now()));
             if highest.0 < token {

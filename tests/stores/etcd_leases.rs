@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use etcd_client::PutOptions;
 use fencegate::marks::ledger::Ledger;
-use fencegate::marks::ledger::etcd::{Event, Settings, adopt};
+use fencegate::marks::ledger::etcd::{EtcdLedgerSettings, OwnershipEvent, adopt};
 
 use crate::harness::etcd::instance::{PREFIX, shown};
 use crate::harness::etcd::{Etcd, Forwarder, Instance, Mode, brief, raise, settings, wait_for};
@@ -17,8 +17,8 @@ fn owner_key() -> String {
 }
 
 /// With this lease the instance doesn't look at its key during a test.
-fn long(etcd: &Etcd) -> Settings {
-    Settings {
+fn long(etcd: &Etcd) -> EtcdLedgerSettings {
+    EtcdLedgerSettings {
         owner_ttl: HOUR,
         ..settings(etcd.endpoints())
     }
@@ -94,7 +94,7 @@ fn after_a_version_that_records_no_lease_the_observed_one_or_the_own_counts() {
 }
 
 #[test]
-fn the_same_tenure_goes_on_after_etcd_was_away_for_longer_than_its_lease() {
+fn the_same_term_goes_on_after_etcd_was_away_for_longer_than_its_lease() {
     let mut etcd = Etcd::one();
     let mut lease = settings(etcd.endpoints());
     lease.owner_ttl = Duration::from_secs(5);
@@ -114,7 +114,7 @@ fn an_owner_that_has_long_been_without_etcd_stops_without_an_error() {
     let lease = brief(vec![path.endpoint()]);
     let (mut instance, owner) = Instance::owning(lease.clone());
     path.set(Mode::Cut);
-    assert!(matches!(instance.next(), Some(Event::Lapsed)));
+    assert!(matches!(instance.next(), Some(OwnershipEvent::Lapsed)));
     sleep_until(Instant::now() + lease.owner_ttl);
     owner.ledger.close(true).unwrap();
 }
@@ -128,7 +128,7 @@ fn an_owner_whose_renewals_arrive_but_are_answered_too_late_makes_room() {
     let (mut first, _owner) = Instance::owning(lease);
     let mut second = Instance::start(settings(etcd.endpoints()));
     // This is too late for a renewal, and soon enough for other requests.
-    path.set(Mode::LateAnswers(Duration::from_millis(550)));
+    path.set(Mode::LateResponses(Duration::from_millis(550)));
     first.ended();
     second.elected();
 }
@@ -137,7 +137,7 @@ fn an_owner_whose_renewals_arrive_but_are_answered_too_late_makes_room() {
 fn a_lease_that_could_not_be_given_back_is_revoked_when_etcd_answers_again() {
     let etcd = Etcd::one();
     let path = Forwarder::before(etcd.members[0].client_port);
-    let (mut instance, owner) = Instance::owning(Settings {
+    let (mut instance, owner) = Instance::owning(EtcdLedgerSettings {
         endpoints: vec![path.endpoint()],
         ..long(&etcd)
     });

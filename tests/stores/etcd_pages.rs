@@ -1,7 +1,7 @@
 //! Reads of many marks. etcd visits the whole rest of the range for each page, so their number must not grow
 //! with the number of marks.
 
-use fencegate::marks::ledger::etcd::Reader;
+use fencegate::marks::ledger::etcd::PrefixReader;
 
 use crate::harness::etcd::instance::{PREFIX, STORED_MARK};
 use crate::harness::etcd::{Etcd, Instance, settings};
@@ -31,7 +31,7 @@ fn a_new_owner_and_a_reader_need_only_a_few_pages_for_many_marks() {
     etcd.control().put_all(&keys, STORED_MARK);
 
     let before = reads(&etcd);
-    let marks = Reader::open(settings(etcd.endpoints()))
+    let marks = PrefixReader::open(settings(etcd.endpoints()))
         .unwrap()
         .scan("", None, usize::MAX)
         .unwrap();
@@ -59,7 +59,7 @@ fn small_pages_with_narrow_ranges_give_each_mark_once() {
     let keys: Vec<String> = names.iter().map(|name| format!("{PREFIX}mark/{name}")).collect();
     etcd.control().put_all(&keys, STORED_MARK);
 
-    let reader = Reader::open(settings(etcd.endpoints())).unwrap();
+    let reader = PrefixReader::open(settings(etcd.endpoints())).unwrap();
     for (prefix, limit) in [("", 97), ("tenants/", 50), ("orders/1", 7), ("", 1000)] {
         let mut found: Vec<String> = Vec::new();
         loop {

@@ -156,7 +156,7 @@ fn gates_that_lose_etcd_together_and_get_it_back_apart_retire_nobody() {
 }
 
 #[test]
-fn a_gate_that_was_retired_while_it_was_without_etcd_takes_its_answers_while_it_may() {
+fn a_gate_that_was_retired_while_it_was_without_etcd_takes_its_responses_while_it_may() {
     let (etcd, stub) = (Etcd::one(), Stub::start());
     let ways = [(); 2].map(|()| Forwarder::before(etcd.members[0].client_port));
     let other = start(&stub, &etcd.endpoints(), "all", "");

@@ -96,7 +96,7 @@ struct Member {
     looks: AtomicUsize,
     is_stale: AtomicBool,
     /// The last answer to each request. A transaction that writes never comes twice.
-    answers: Mutex<HashMap<(String, Bytes), Bytes>>,
+    responses: Mutex<HashMap<(String, Bytes), Bytes>>,
     renewals: AtomicUsize,
 }
 
@@ -137,8 +137,8 @@ impl Member {
         let response = Response::builder().header("content-type", "application/grpc");
         let mut out = respond.send_response(response.body(()).ok()?, false).ok()?;
         while let Some(question) = message(&mut body).await {
-            let answer = self.answer(Request::from_parts(head.clone(), ()), question, real.clone());
-            out.send_data(answer.await?, false).ok()?;
+            let response = self.answer(Request::from_parts(head.clone(), ()), question, real.clone());
+            out.send_data(response.await?, false).ok()?;
         }
         let mut trailers = HeaderMap::new();
         trailers.insert("grpc-status", 0.into());
@@ -151,20 +151,20 @@ impl Member {
         let is_look = names("identity") && names("marker") && !names("format");
         self.looks.fetch_add(usize::from(is_look), Ordering::SeqCst);
         if self.is_stale.load(Ordering::SeqCst) || is_look && self.has_stale_looks.load(Ordering::SeqCst) {
-            return self.answers.lock().unwrap().get(&(method, question)).cloned();
+            return self.responses.lock().unwrap().get(&(method, question)).cloned();
         }
         let (response, mut body) = real.ready().await.ok()?.send_request(head, false).ok()?;
         body.send_data(question.clone(), true).ok()?;
-        let answer = message(response.await.ok()?.body_mut()).await?;
+        let reply = message(response.await.ok()?.body_mut()).await?;
         self.renewals
             .fetch_add(usize::from(method == "LeaseKeepAlive"), Ordering::SeqCst);
         if ["Range", "Txn", "LeaseKeepAlive"].contains(&&*method) {
-            self.answers
+            self.responses
                 .lock()
                 .unwrap()
-                .insert((method, question), answer.clone());
+                .insert((method, question), reply.clone());
         }
-        Some(answer)
+        Some(reply)
     }
 }
 

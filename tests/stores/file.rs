@@ -10,9 +10,9 @@ use std::time::Duration;
 use crate::stores::ledger::{
     SETTLE, all_marks, change, fast_folder, mark, open, open_with, raise, reset, submit,
 };
-use fencegate::marks::ledger::file::{FileLedger, OpenError};
+use fencegate::marks::ledger::file::{FileLedger, FileOpenError};
 use fencegate::marks::ledger::memory::MemoryLedger;
-use fencegate::marks::ledger::{Ledger, StoreError};
+use fencegate::marks::ledger::{Ledger, LedgerError};
 
 #[test]
 fn a_raised_mark_is_found_after_the_next_start() {
@@ -29,9 +29,9 @@ fn a_raised_mark_is_found_after_the_next_start() {
 fn a_raise_never_lowers_also_within_one_batch() {
     let folder = fast_folder();
     let opened = open(folder.path()).unwrap();
-    let answers = [5, 9, 7, 9, 1].map(|token| submit(&opened.ledger, raise("a", token)));
-    for answer in answers {
-        answer.recv().unwrap().unwrap();
+    let responses = [5, 9, 7, 9, 1].map(|token| submit(&opened.ledger, raise("a", token)));
+    for response in responses {
+        response.recv().unwrap().unwrap();
     }
     change(&opened.ledger, raise("a", 8)).unwrap();
     assert_eq!(all_marks(&opened.ledger), [("a".to_owned(), 9)].into());
@@ -106,12 +106,12 @@ fn memory_raises_resets_and_closes_like_the_file() {
     let last = submit(&ledger, raise("a", 3));
     ledger.close(true).unwrap();
     last.recv().unwrap().unwrap();
-    assert!(matches!(change(&ledger, raise("a", 4)), Err(StoreError::Closed)));
+    assert!(matches!(change(&ledger, raise("a", 4)), Err(LedgerError::Closed)));
 }
 
 fn done_may_take_the_lock_that_submit_is_called_under(ledger: &dyn Ledger) {
     let lock = Arc::new(Mutex::new(0));
-    let (entries, answer) = std::sync::mpsc::channel();
+    let (entries, response) = std::sync::mpsc::channel();
     let held = lock.lock().unwrap();
     let lock_in_callback = lock.clone();
     ledger.submit(
@@ -122,7 +122,7 @@ fn done_may_take_the_lock_that_submit_is_called_under(ledger: &dyn Ledger) {
         }),
     );
     drop(held);
-    answer.recv_timeout(Duration::from_secs(60)).unwrap().unwrap();
+    response.recv_timeout(Duration::from_secs(60)).unwrap().unwrap();
     assert_eq!(*lock.lock().unwrap(), 1);
 }
 
@@ -137,7 +137,7 @@ fn done_never_comes_on_the_submitting_thread() {
     let lock = Arc::new(Mutex::new(()));
     let held = lock.lock().unwrap();
     let lock_in_callback = lock.clone();
-    let (entries, answer) = std::sync::mpsc::channel();
+    let (entries, response) = std::sync::mpsc::channel();
     opened.ledger.submit(
         raise("a", 2),
         Box::new(move |result| {
@@ -146,8 +146,8 @@ fn done_never_comes_on_the_submitting_thread() {
         }),
     );
     drop(held);
-    let result = answer.recv_timeout(Duration::from_secs(60)).unwrap();
-    assert!(matches!(result, Err(StoreError::Closed)));
+    let result = response.recv_timeout(Duration::from_secs(60)).unwrap();
+    assert!(matches!(result, Err(LedgerError::Closed)));
 }
 
 #[test]
@@ -170,11 +170,11 @@ fn raises_that_wait_at_the_same_time_share_commits() {
         counted.fetch_add(1, Ordering::Relaxed);
     });
     let (ledger, _) = FileLedger::open(folder.path(), SETTLE, on_commit, &mut |_, _| ()).unwrap();
-    let answers: Vec<_> = (0..2000)
+    let responses: Vec<_> = (0..2000)
         .map(|n| submit(&ledger, raise(&format!("r/{n}"), 1)))
         .collect();
-    for answer in answers {
-        answer.recv().unwrap().unwrap();
+    for response in responses {
+        response.recv().unwrap().unwrap();
     }
     let commits = commits.load(Ordering::Relaxed);
     assert!((1..500).contains(&commits), "{commits} commits for 2000 raises");
@@ -213,19 +213,22 @@ fn close_without_clean_is_found_as_unclean() {
 fn what_is_queued_at_a_close_is_committed_and_later_submits_are_refused() {
     let folder = fast_folder();
     let opened = open(folder.path()).unwrap();
-    let answers: Vec<_> = (1..100).map(|t| submit(&opened.ledger, raise("a", t))).collect();
+    let responses: Vec<_> = (1..100).map(|t| submit(&opened.ledger, raise("a", t))).collect();
     opened.ledger.close(true).unwrap();
-    for answer in answers {
-        answer.recv().unwrap().unwrap();
+    for response in responses {
+        response.recv().unwrap().unwrap();
     }
     assert!(matches!(
         change(&opened.ledger, raise("a", 100)),
-        Err(StoreError::Closed)
+        Err(LedgerError::Closed)
     ));
-    assert!(matches!(opened.ledger.scan("", None, 1), Err(StoreError::Closed)));
+    assert!(matches!(
+        opened.ledger.scan("", None, 1),
+        Err(LedgerError::Closed)
+    ));
     assert!(matches!(
         opened.ledger.note_settle_after(SETTLE),
-        Err(StoreError::Closed)
+        Err(LedgerError::Closed)
     ));
     drop(opened);
     assert_eq!(open(folder.path()).unwrap().marks["a"], 99);
@@ -264,7 +267,7 @@ fn a_second_instance_is_refused_and_told_the_folder() {
     let folder = fast_folder();
     let first = open(folder.path()).unwrap();
     let refusal = open(folder.path()).err().unwrap();
-    assert!(matches!(refusal, OpenError::InUse { .. }), "{refusal}");
+    assert!(matches!(refusal, FileOpenError::InUse { .. }), "{refusal}");
     assert!(
         refusal.to_string().contains(folder.path().to_str().unwrap()),
         "{refusal}"
@@ -280,7 +283,7 @@ fn a_second_instance_is_refused_also_while_the_marks_are_elsewhere() {
     let first = open(folder.path()).unwrap();
     fs::rename(folder.path().join("marks"), folder.path().join("elsewhere")).unwrap();
     let refusal = open(folder.path()).err().unwrap();
-    assert!(matches!(refusal, OpenError::InUse { .. }), "{refusal}");
+    assert!(matches!(refusal, FileOpenError::InUse { .. }), "{refusal}");
     drop(first);
 }
 
@@ -301,7 +304,7 @@ fn missing_folders_are_made() {
     let file = folder.path().join("file");
     fs::write(&file, "").unwrap();
     let refusal = open(&file).err().unwrap();
-    assert!(matches!(refusal, OpenError::Io { .. }), "{refusal}");
+    assert!(matches!(refusal, FileOpenError::Io { .. }), "{refusal}");
 }
 
 /// Makes a store with one mark, and closes it.
@@ -354,7 +357,7 @@ fn marks_that_are_gone_from_a_used_folder_stop_the_start() {
         fs::write(folder.path().join("marks.new"), "x").unwrap();
         for _ in 0..2 {
             let refusal = open(folder.path()).err().unwrap();
-            assert!(matches!(refusal, OpenError::Missing { .. }), "{refusal}");
+            assert!(matches!(refusal, FileOpenError::Missing { .. }), "{refusal}");
             let text = refusal.to_string();
             assert!(
                 text.contains(folder.path().join("marks").to_str().unwrap()),
@@ -370,9 +373,9 @@ fn an_empty_marks_file_stops_the_start() {
     let folder = fast_folder();
     make_used_store(folder.path());
     fs::write(folder.path().join("marks"), "").unwrap();
-    assert!(matches!(open(folder.path()), Err(OpenError::Missing { .. })));
+    assert!(matches!(open(folder.path()), Err(FileOpenError::Missing { .. })));
     fs::write(folder.path().join("lock"), "").unwrap();
-    assert!(matches!(open(folder.path()), Err(OpenError::Missing { .. })));
+    assert!(matches!(open(folder.path()), Err(FileOpenError::Missing { .. })));
 }
 
 #[test]
@@ -393,7 +396,7 @@ fn a_file_that_is_no_store_is_refused_with_the_way_out() {
     bytes[0] ^= 1;
     fs::write(&file, &bytes).unwrap();
     let refusal = open(folder.path()).err().unwrap();
-    assert!(matches!(refusal, OpenError::Damaged { .. }), "{refusal}");
+    assert!(matches!(refusal, FileOpenError::Damaged { .. }), "{refusal}");
     assert!(
         refusal.to_string().contains("never put back an older copy"),
         "{refusal}"
@@ -405,18 +408,18 @@ fn the_file_stays_small_under_many_raises() {
     let folder = fast_folder();
     let opened = open(folder.path()).unwrap();
     let raises: u128 = if ledger::is_long_run() { 1_000_000 } else { 50_000 };
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for token in 1..=raises {
         let name = format!("bucket/resource-{:04}", token % 1000);
-        answers.push(submit(&opened.ledger, raise(&name, token)));
-        if answers.len() == 128 {
-            for answer in answers.drain(..) {
-                answer.recv().unwrap().unwrap();
+        responses.push(submit(&opened.ledger, raise(&name, token)));
+        if responses.len() == 128 {
+            for response in responses.drain(..) {
+                response.recv().unwrap().unwrap();
             }
         }
     }
-    for answer in answers {
-        answer.recv().unwrap().unwrap();
+    for response in responses {
+        response.recv().unwrap().unwrap();
     }
     let size = fs::metadata(folder.path().join("marks")).unwrap().len();
     println!("{raises} raises on 1000 names: {size} bytes");

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use crate::stores::ledger::{SeededRandom, all_marks, change, fast_folder, is_long_run, open, raise, reset};
 use fencegate::marks::ledger::Ledger as _;
-use fencegate::marks::ledger::file::OpenError;
+use fencegate::marks::ledger::file::FileOpenError;
 
 /// The files of a store, and its acknowledged marks.
 struct Sample {
@@ -58,11 +58,11 @@ impl Sample {
                 assert_eq!(all_marks(&opened.ledger), self.acknowledged, "{what}: wrong scan");
                 true
             }
-            Err(OpenError::Damaged { file, .. } | OpenError::Missing { file, .. }) => {
+            Err(FileOpenError::Damaged { file, .. } | FileOpenError::Missing { file, .. }) => {
                 assert_eq!(file, folder.join("marks"), "{what}");
                 false
             }
-            Err(OpenError::Version { .. }) => {
+            Err(FileOpenError::Version { .. }) => {
                 panic!("{what}: a damaged file was taken for a file of another version")
             }
             Err(other) => panic!("{what}: {other}"),
@@ -253,6 +253,6 @@ fn a_refused_store_stays_refused() {
     // The refused start may have written to the file. The next start must refuse it all the same.
     for _ in 0..2 {
         let refusal = open(folder.path()).err().expect("still refused");
-        assert!(matches!(refusal, OpenError::Damaged { .. }), "{refusal}");
+        assert!(matches!(refusal, FileOpenError::Damaged { .. }), "{refusal}");
     }
 }

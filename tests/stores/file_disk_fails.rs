@@ -16,13 +16,13 @@ use std::time::Duration;
 use crate::stores::ledger::{
     SeededRandom, all_marks, change, folder_from_parent, is_long_run, open, raise, spawn_child,
 };
-use fencegate::marks::ledger::file::OpenError;
-use fencegate::marks::ledger::{Ledger as _, StoreError};
+use fencegate::marks::ledger::file::FileOpenError;
+use fencegate::marks::ledger::{Ledger as _, LedgerError};
 
 /// A ledger in a child process.
 struct LedgerProcess {
     process: Child,
-    answers: Lines<BufReader<ChildStdout>>,
+    responses: Lines<BufReader<ChildStdout>>,
     control: PathBuf,
     folder: PathBuf,
     acknowledged: BTreeMap<String, u128>,
@@ -47,10 +47,10 @@ impl LedgerProcess {
                 ("FENCEGATE_SHIM", control.clone()),
             ],
         );
-        let answers = BufReader::new(process.stdout.take().unwrap()).lines();
+        let responses = BufReader::new(process.stdout.take().unwrap()).lines();
         LedgerProcess {
             process,
-            answers,
+            responses,
             control,
             folder,
             acknowledged: BTreeMap::new(),
@@ -64,29 +64,29 @@ impl LedgerProcess {
 
     fn send_command(&mut self, command: &str) -> String {
         let sent = writeln!(self.process.stdin.as_mut().expect("it is piped"), "{command}");
-        let answer = sent.ok().and_then(|()| self.answer());
-        answer.unwrap_or_else(|| "died".into())
+        let response = sent.ok().and_then(|()| self.answer());
+        response.unwrap_or_else(|| "died".into())
     }
 
     /// The next answer, or `None` if the process has died.
     fn answer(&mut self) -> Option<String> {
-        let mut lines = self.answers.by_ref().map_while(Result::ok);
+        let mut lines = self.responses.by_ref().map_while(Result::ok);
         lines.find_map(|line| line.strip_prefix("> ").map(str::to_owned))
     }
 
     fn raise(&mut self, name: &str, token: u128) -> String {
-        let answer = self.send_command(&format!("raise {name} {token}"));
-        if answer == "ok" {
+        let response = self.send_command(&format!("raise {name} {token}"));
+        if response == "ok" {
             self.acknowledged.insert(name.to_owned(), token);
         }
-        answer
+        response
     }
 
     /// Repeats the raise until it succeeds.
     fn raise_until_ok(&mut self, name: &str, token: u128) {
         let raise = || match self.raise(name, token) {
-            answer if answer == "ok" => Ok(()),
-            answer => Err(answer),
+            response if response == "ok" => Ok(()),
+            response => Err(response),
         };
         assert_eq!(
             retry(Duration::from_secs(60), PAUSE_MAX, raise),
@@ -150,10 +150,10 @@ fn takes_orders() {
         };
         match result {
             Ok(()) => println!("> ok"),
-            Err(StoreError::Full(_)) => println!("> full"),
-            Err(StoreError::Failed(_)) => println!("> failed"),
-            Err(StoreError::Closed) => println!("> closed"),
-            Err(error @ (StoreError::Away(_) | StoreError::NotOwner)) => {
+            Err(LedgerError::Full(_)) => println!("> full"),
+            Err(LedgerError::Failed(_)) => println!("> failed"),
+            Err(LedgerError::Closed) => println!("> closed"),
+            Err(error @ (LedgerError::Away(_) | LedgerError::NotOwner)) => {
                 panic!("a file ledger never gives this error: {error}")
             }
         }
@@ -209,8 +209,11 @@ fn one_failed_fsync_is_enough() {
     ledger_process.fail("s");
     // The failed fsync may be the one that the ledger makes when it is idle. Then the ledger has already
     // continued in a new file, and this raise succeeds.
-    let answer = ledger_process.raise("a", 43);
-    assert!(answer == "failed" || ledger_process.inode() != inode, "{answer}");
+    let response = ledger_process.raise("a", 43);
+    assert!(
+        response == "failed" || ledger_process.inode() != inode,
+        "{response}"
+    );
     ledger_process.raise_until_ok("a", 43);
     assert_ne!(
         ledger_process.inode(),
@@ -266,7 +269,7 @@ fn a_disk_that_lost_what_was_acknowledged_is_never_trusted_again() {
     ledger_process.process.wait().unwrap();
     assert!(matches!(
         open(&ledger_process.folder),
-        Err(OpenError::Damaged { .. })
+        Err(FileOpenError::Damaged { .. })
     ));
 }
 
@@ -469,7 +472,7 @@ fn a_full_file_system_loses_nothing_over_a_restart() {
                 .iter()
                 .all(|(n, t)| opened.marks.get(n) >= Some(t))
         ),
-        Err(OpenError::Full { .. }) => {}
+        Err(FileOpenError::Full { .. }) => {}
         Err(other) => panic!("{other}"),
     }
     Mount::resize(&mounted, "8m");

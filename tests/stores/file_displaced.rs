@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Mutex};
 
 use crate::stores::ledger::{Opened, SETTLE, all_marks, change, fast_folder, open, raise};
-use fencegate::marks::ledger::file::OpenError;
-use fencegate::marks::ledger::{Ledger as _, StoreError};
+use fencegate::marks::ledger::file::FileOpenError;
+use fencegate::marks::ledger::{Ledger as _, LedgerError};
 
 /// An open ledger with the mark a=1, in the folder `store` of a new temporary folder.
 fn running() -> (tempfile::TempDir, PathBuf, Opened) {
@@ -22,7 +22,7 @@ fn running() -> (tempfile::TempDir, PathBuf, Opened) {
 /// Asserts that a raise fails with an error that names the folder.
 fn assert_refused(opened: &Opened, folder: &Path, token: u128) {
     match change(&opened.ledger, raise("a", token)) {
-        Err(StoreError::Failed(what)) => assert!(what.contains(folder.to_str().unwrap()), "{what}"),
+        Err(LedgerError::Failed(what)) => assert!(what.contains(folder.to_str().unwrap()), "{what}"),
         other => panic!("{token}: {other:?}"),
     }
 }
@@ -39,7 +39,7 @@ fn a_renamed_folder_stops_raises_until_it_is_back() {
         assert!(opened.ledger.note_settle_after(SETTLE).is_err());
         assert!(!folder.exists(), "the ledger doesn't make a new folder");
         // The moved folder is still locked.
-        assert!(matches!(open(&away), Err(OpenError::InUse { .. })));
+        assert!(matches!(open(&away), Err(FileOpenError::InUse { .. })));
         fs::rename(&away, &folder).unwrap();
         change(&opened.ledger, raise("a", round * 10 + 2)).unwrap();
         assert_eq!(all_marks(&opened.ledger)["a"], round * 10 + 2);
@@ -71,7 +71,7 @@ fn a_close_while_the_folder_is_elsewhere_is_not_clean() {
     let (place, folder, opened) = running();
     let away = place.path().join("away");
     fs::rename(&folder, &away).unwrap();
-    assert!(matches!(opened.ledger.close(true), Err(StoreError::Failed(_))));
+    assert!(matches!(opened.ledger.close(true), Err(LedgerError::Failed(_))));
     drop(opened);
     fs::rename(&away, &folder).unwrap();
     let next = open(&folder).unwrap();
@@ -116,7 +116,7 @@ fn a_removed_lock_stops_raises_and_a_second_instance_is_still_refused() {
     let (_place, folder, opened) = running();
     fs::remove_file(folder.join("lock")).unwrap();
     assert_refused(&opened, &folder, 2);
-    assert!(matches!(open(&folder), Err(OpenError::InUse { .. })));
+    assert!(matches!(open(&folder), Err(FileOpenError::InUse { .. })));
     // The refused attempt has made a new lock file.
     assert!(folder.join("lock").exists());
     assert_refused(&opened, &folder, 3);

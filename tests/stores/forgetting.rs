@@ -229,7 +229,7 @@ fn a_first_token_far_beyond_max_step_keeps_its_mark_and_lifts_no_floor() {
         gate.send(put("/b/x", 4999)).is(412, "stale-token");
         gate.send(put("/b/x", 5100)).is_ok();
         gate.send(put("/wrong/x", HUGE - 1)).is(412, "stale-token");
-        let cure = [
+        let hint = [
             "fences",
             "reset",
             "bucket/wrong",
@@ -238,7 +238,7 @@ fn a_first_token_far_beyond_max_step_keeps_its_mark_and_lifts_no_floor() {
             "wrong",
             "--yes",
         ];
-        run_ok(&gate, &cure);
+        run_ok(&gate, &hint);
         wait_until_only(&gate, &[]);
         for token in [5200, 5300, 5400] {
             gate.send(put("/long/x", token)).is_ok();

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use fencegate::base::Token;
 use fencegate::marks::ledger::Ledger as _;
-use fencegate::marks::ledger::file::Offline;
+use fencegate::marks::ledger::file::OfflineLedger;
 
 use crate::harness::gate::{Gate, Setup, Stub, program, put};
 use crate::stores::ledger::{change, fast_folder, open_with, raise};
@@ -94,14 +94,16 @@ fn marks_in_a_folder_named_like_the_home_folder_are_told_and_the_command_unites_
         let (_, command) = said.split_once("stop the gate and run: ").expect(&said);
         let (code, output) = machine.run("b", command);
         assert_eq!(code, Some(0), "{command}: {output}");
-        let marks = Offline::look(&machine.path("my home's/marks")).unwrap().marks;
+        let marks = OfflineLedger::look(&machine.path("my home's/marks"))
+            .unwrap()
+            .marks;
         assert_eq!(marks["bucket/a"].token, Token(34), "{stores:?}");
         assert!(machine.check("b").1.contains(": ok"), "{stores:?}");
     }
 }
 
 #[test]
-fn a_path_that_may_mean_something_else_is_told_with_its_cure() {
+fn a_path_that_may_mean_something_else_is_told_with_its_hint() {
     for (path, expected, words) in [
         ("~/marks", 0, "find / -path '*/~/marks/marks'"),
         ("\"~\"", 0, "starts there without marks"),
@@ -163,7 +165,9 @@ fn the_warning_about_a_variable_inside_a_path_has_the_command_that_copies_its_ma
     fs::write(machine.path("gate.yaml"), text.replace("$STAGE", "prod")).unwrap();
     let (code, output) = machine.run("a", command);
     assert_eq!(code, Some(0), "{command}: {output}");
-    let marks = Offline::look(&machine.path("a/data/prod/marks")).unwrap().marks;
+    let marks = OfflineLedger::look(&machine.path("a/data/prod/marks"))
+        .unwrap()
+        .marks;
     assert_eq!(marks["bucket/a"].token, Token(34));
 }
 

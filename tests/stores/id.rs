@@ -217,7 +217,7 @@ fn root_leaves_new_marks_to_the_owner_of_their_folder() {
 }
 
 #[test]
-fn the_commands_name_the_cure_for_an_empty_prefix_and_for_a_restored_one() {
+fn the_commands_name_the_hint_for_an_empty_prefix_and_for_a_restored_one() {
     let mut etcd = Etcd::one();
     let (_stub, mut gate, _) = identified(&prefix(&etcd, "all"));
     let copy = etcd.path("copy");

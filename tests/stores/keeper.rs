@@ -13,25 +13,26 @@ use std::time::{Duration, Instant};
 use fencegate::base::{Token, TokenFormat};
 use fencegate::decide::fence::Claim;
 use fencegate::marks::keeper::{
-    Admitted, Ask, CurrentKeeper, Cut, Flight, Keeper, Marks, Refused, SessionWatch, WaitLimit,
+    AdmissionError, AdmittedFlight, CurrentKeeper, FenceClaim, Flight, FlightCut, Keeper, LoadedMarks,
+    SessionWatch, WaitLimit,
 };
-use fencegate::marks::ledger::{AuditEntry, Change, Done, Ledger, Mark, StoreError};
+use fencegate::marks::ledger::{AuditEntry, CommitCallback, Ledger, LedgerError, Mark, MarkChange};
 use fencegate::observe::Metrics;
-use fencegate::observe::events::Actor;
+use fencegate::observe::events::RaiseSource;
 
 const RESOURCES: [&str; 2] = ["orders", "users"];
 const SETTLE_AFTER: Duration = Duration::from_millis(3);
-const CLIENT: Actor = Actor::Client(IpAddr::V4(Ipv4Addr::LOCALHOST));
+const CLIENT: RaiseSource = RaiseSource::Client(IpAddr::V4(Ipv4Addr::LOCALHOST));
 
 /// A ledger that is slow, answers from its own thread, and fails in one of `fails_one_in` cases.
 struct SlowLedger {
-    queue: Mutex<mpsc::Sender<(Change, Done)>>,
+    queue: Mutex<mpsc::Sender<(MarkChange, CommitCallback)>>,
     marks: Arc<Mutex<HashMap<String, u128>>>,
 }
 
 impl SlowLedger {
     fn new(fails_one_in: u64) -> SlowLedger {
-        let (queue, submitted) = mpsc::channel::<(Change, Done)>();
+        let (queue, submitted) = mpsc::channel::<(MarkChange, CommitCallback)>();
         let marks = Arc::new(Mutex::new(HashMap::new()));
         let marks_of_thread = Arc::clone(&marks);
         thread::spawn(move || {
@@ -41,12 +42,12 @@ impl SlowLedger {
                     thread::yield_now();
                 }
                 if random.below(fails_one_in) == 0 {
-                    done(Err(StoreError::Failed("as scripted".into())));
+                    done(Err(LedgerError::Failed("as scripted".into())));
                     continue;
                 }
                 let (name, mark) = match change {
-                    Change::Raise { name, mark } | Change::Reset { name, mark, .. } => (name, mark),
-                    Change::Note { .. } => unreachable!("a keeper never submits a note"),
+                    MarkChange::Raise { name, mark } | MarkChange::Reset { name, mark, .. } => (name, mark),
+                    MarkChange::Note { .. } => unreachable!("a keeper never submits a note"),
                 };
                 marks_of_thread
                     .lock()
@@ -63,11 +64,11 @@ impl SlowLedger {
 }
 
 impl Ledger for SlowLedger {
-    fn submit(&self, change: Change, done: Done) {
+    fn submit(&self, change: MarkChange, done: CommitCallback) {
         self.queue.lock().unwrap().send((change, done)).unwrap();
     }
 
-    fn scan(&self, prefix: &str, _: Option<&str>, _: usize) -> Result<Vec<(String, Mark)>, StoreError> {
+    fn scan(&self, prefix: &str, _: Option<&str>, _: usize) -> Result<Vec<(String, Mark)>, LedgerError> {
         let mark = |token| Mark {
             token: Token(token),
             format: TokenFormat::Integer,
@@ -81,15 +82,15 @@ impl Ledger for SlowLedger {
             .collect())
     }
 
-    fn audit_trail(&self, _: usize) -> Result<Vec<AuditEntry>, StoreError> {
+    fn audit_trail(&self, _: usize) -> Result<Vec<AuditEntry>, LedgerError> {
         Ok(Vec::new())
     }
 
-    fn note_settle_after(&self, _: Duration) -> Result<(), StoreError> {
+    fn note_settle_after(&self, _: Duration) -> Result<(), LedgerError> {
         Ok(())
     }
 
-    fn close(&self, _: bool) -> Result<(), StoreError> {
+    fn close(&self, _: bool) -> Result<(), LedgerError> {
         Ok(())
     }
 }
@@ -118,10 +119,10 @@ impl Wake for Unpark {
 /// Polls an admission on this thread. Returns `None` after `timeout`.
 fn admit_blocking<'k>(
     keeper: &'k Arc<Keeper>,
-    asks: &[Ask<'_>],
+    asks: &[FenceClaim<'_>],
     wait_limit: &WaitLimit,
     timeout: Duration,
-) -> Option<Result<Admitted<'k>, Refused>> {
+) -> Option<Result<AdmittedFlight<'k>, AdmissionError>> {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut context = Context::from_waker(&waker);
     let mut admission = keeper.admit(asks, wait_limit, true, CLIENT);
@@ -195,10 +196,10 @@ fn step(world: &World, wait_limit: &WaitLimit, random: &mut Random) {
             _ => world.issued[*at].load(Ordering::SeqCst).max(1),
         })
         .collect();
-    let asks: Vec<Ask<'_>> = touched
+    let asks: Vec<FenceClaim<'_>> = touched
         .iter()
         .zip(&tokens)
-        .map(|(at, token)| Ask {
+        .map(|(at, token)| FenceClaim {
             name: RESOURCES[*at],
             claim: Claim::Token(Token(u128::from(*token))),
             format: TokenFormat::Integer,
@@ -277,7 +278,7 @@ fn run(fails_one_in: u64, steps: u64) -> World {
     let ledger = SlowLedger::new(fails_one_in);
     let marks = Arc::clone(&ledger.marks);
     let keeper = Keeper::new(
-        Marks::default(),
+        LoadedMarks::default(),
         Arc::new(ledger),
         Arc::new(Metrics::new()),
         Duration::ZERO,
@@ -332,7 +333,7 @@ fn a_ledger_that_fails_now_and_then_breaks_no_rule_and_is_asked_again() {
     let wait_limit = WaitLimit::new(1);
     for (name, issued) in RESOURCES.iter().zip(&world.issued) {
         let token = issued.load(Ordering::SeqCst);
-        let ask = [Ask {
+        let ask = [FenceClaim {
             name,
             claim: Claim::Token(Token(u128::from(token + 1))),
             format: TokenFormat::Integer,
@@ -342,24 +343,24 @@ fn a_ledger_that_fails_now_and_then_breaks_no_rule_and_is_asked_again() {
         loop {
             match admit_blocking(&world.keeper, &ask, &wait_limit, Duration::from_secs(5)) {
                 Some(Ok(_)) => break,
-                Some(Err(Refused::Unstored)) | None if Instant::now() < until => thread::yield_now(),
+                Some(Err(AdmissionError::Unstored)) | None if Instant::now() < until => thread::yield_now(),
                 other => panic!("{name}: {other:?}"),
             }
         }
     }
-    assert!(!world.keeper.store_is_failing());
+    assert!(!world.keeper.ledger_is_failing());
 }
 
 #[test]
 fn what_is_refused_as_overloaded_raises_nothing() {
     let ledger = SlowLedger::new(1_000_000);
     let keeper = Keeper::new(
-        Marks::default(),
+        LoadedMarks::default(),
         Arc::new(ledger),
         Arc::new(Metrics::new()),
         Duration::ZERO,
     );
-    let ask = |token| Ask {
+    let ask = |token| FenceClaim {
         name: "orders",
         claim: Claim::Token(Token(token)),
         format: TokenFormat::Integer,
@@ -367,10 +368,13 @@ fn what_is_refused_as_overloaded_raises_nothing() {
     };
     let wait_limit = WaitLimit::new(1);
     let first = admit_blocking(&keeper, &[ask(1)], &wait_limit, Duration::from_secs(5));
-    assert!(matches!(first, Some(Ok(Admitted { raised: true, .. }))));
+    assert!(matches!(first, Some(Ok(AdmittedFlight { raised: true, .. }))));
     let full = WaitLimit::new(0);
     let refused = admit_blocking(&keeper, &[ask(2)], &full, Duration::from_secs(5));
-    assert!(matches!(refused, Some(Err(Refused::Overloaded))), "{refused:?}");
+    assert!(
+        matches!(refused, Some(Err(AdmissionError::Overloaded))),
+        "{refused:?}"
+    );
     assert!(keeper.quick(&[ask(1)], true).is_some(), "1 is still the highest");
 }
 
@@ -378,7 +382,7 @@ fn what_is_refused_as_overloaded_raises_nothing() {
 fn writes_without_a_token_leave_no_trace_of_a_resource() {
     let ledger = SlowLedger::new(1_000_000);
     let keeper = Keeper::new(
-        Marks::default(),
+        LoadedMarks::default(),
         Arc::new(ledger),
         Arc::new(Metrics::new()),
         Duration::ZERO,
@@ -387,7 +391,7 @@ fn writes_without_a_token_leave_no_trace_of_a_resource() {
     for n in 0..1_000 {
         let name = format!("object/{n}");
         let claim = Claim::Without { until_fenced: false };
-        let ask = [Ask {
+        let ask = [FenceClaim {
             name: &name,
             claim,
             format: TokenFormat::Integer,
@@ -409,7 +413,7 @@ fn writes_without_a_token_leave_no_trace_of_a_resource() {
 #[test]
 fn a_raise_waits_for_a_write_without_a_token_that_nothing_held_up() {
     let keeper = new_keeper();
-    let without = [Ask {
+    let without = [FenceClaim {
         claim: Claim::Without { until_fenced: true },
         ..ask_for_orders(1)[0]
     }];
@@ -438,11 +442,12 @@ fn a_raise_waits_for_a_write_without_a_token_that_nothing_held_up() {
 fn a_write_without_a_token_is_cut_by_a_raise_that_it_has_slept_through() {
     let keeper = new_keeper();
     let wait_limit = WaitLimit::new(8);
-    let admit = |asks: &[Ask<'_>]| match admit_blocking(&keeper, asks, &wait_limit, Duration::from_secs(5)) {
-        Some(Ok(admitted)) => admitted.flight,
-        refused => panic!("it passes: {refused:?}"),
-    };
-    let without = [Ask {
+    let admit =
+        |asks: &[FenceClaim<'_>]| match admit_blocking(&keeper, asks, &wait_limit, Duration::from_secs(5)) {
+            Some(Ok(admitted)) => admitted.flight,
+            refused => panic!("it passes: {refused:?}"),
+        };
+    let without = [FenceClaim {
         claim: Claim::Without { until_fenced: false },
         ..ask_for_orders(1)[0]
     }];
@@ -451,10 +456,10 @@ fn a_write_without_a_token_is_cut_by_a_raise_that_it_has_slept_through() {
         let flights = [keeper.quick(&without, true).unwrap(), admit(&without)];
         let mut session = SessionWatch::of(&flights[0]);
         drop(admit(&ask_for_orders(token)));
-        assert_eq!(session.poll_cut(cx), Poll::Ready(Cut::Fenced { index: 0 }));
+        assert_eq!(session.poll_cut(cx), Poll::Ready(FlightCut::Fenced { index: 0 }));
         for mut flight in flights {
             assert!(!flight.is_current() && flight.watch().poll_shut(cx).is_ready());
-            assert_eq!(flight.commit(), Err(Cut::Fenced { index: 0 }));
+            assert_eq!(flight.commit(), Err(FlightCut::Fenced { index: 0 }));
             let mut next = keeper.quick_one(&without[0], true, Some(&flight)).unwrap();
             next.commit().unwrap();
             next.settle();
@@ -466,10 +471,11 @@ fn a_write_without_a_token_is_cut_by_a_raise_that_it_has_slept_through() {
 fn another_flight_of_a_fence_is_what_a_new_request_would_get() {
     let keeper = new_keeper();
     let wait_limit = WaitLimit::new(8);
-    let raise = |asks: &[Ask<'_>]| match admit_blocking(&keeper, asks, &wait_limit, Duration::from_secs(5)) {
-        Some(Ok(admitted)) => admitted.flight,
-        refused => panic!("there is no higher token: {refused:?}"),
-    };
+    let raise =
+        |asks: &[FenceClaim<'_>]| match admit_blocking(&keeper, asks, &wait_limit, Duration::from_secs(5)) {
+            Some(Ok(admitted)) => admitted.flight,
+            refused => panic!("there is no higher token: {refused:?}"),
+        };
     let first = raise(&ask_for_orders(1));
     let mut second = keeper
         .quick_one(&ask_for_orders(1)[0], true, Some(&first))
@@ -494,7 +500,7 @@ fn another_flight_of_a_fence_is_what_a_new_request_would_get() {
     // A flight without a fence, or with several fences, can't provide the fence. Then the keeper looks it up.
     let both = [
         ask_for_orders(2)[0],
-        Ask {
+        FenceClaim {
             name: "another",
             ..ask_for_orders(2)[0]
         },
@@ -545,7 +551,7 @@ fn a_read_holds_up_nobody_and_leaves_nothing() {
 /// A keeper without marks. Its ledger almost never fails.
 fn new_keeper() -> Arc<Keeper> {
     Keeper::new(
-        Marks::default(),
+        LoadedMarks::default(),
         Arc::new(SlowLedger::new(1_000_000)),
         Arc::new(Metrics::new()),
         Duration::ZERO,
@@ -566,7 +572,7 @@ impl Wake for WakeCounter {
 fn a_request_that_leaves_late_takes_nobody_elses_place() {
     let keeper = new_keeper();
     let ask = |token| {
-        [Ask {
+        [FenceClaim {
             name: "orders",
             claim: Claim::Token(Token(token)),
             format: TokenFormat::Integer,
@@ -604,7 +610,7 @@ struct LeasedLedger {
 }
 
 impl Ledger for LeasedLedger {
-    fn submit(&self, change: Change, done: Done) {
+    fn submit(&self, change: MarkChange, done: CommitCallback) {
         self.inner.submit(change, done);
     }
 
@@ -613,11 +619,11 @@ impl Ledger for LeasedLedger {
         prefix: &str,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Vec<(String, Mark)>, StoreError> {
+    ) -> Result<Vec<(String, Mark)>, LedgerError> {
         self.inner.scan(prefix, after, limit)
     }
 
-    fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
+    fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, LedgerError> {
         self.inner.audit_trail(limit)
     }
 
@@ -629,11 +635,11 @@ impl Ledger for LeasedLedger {
         self.owned.load(Ordering::SeqCst)
     }
 
-    fn note_settle_after(&self, settle_after: Duration) -> Result<(), StoreError> {
+    fn note_settle_after(&self, settle_after: Duration) -> Result<(), LedgerError> {
         self.inner.note_settle_after(settle_after)
     }
 
-    fn close(&self, clean: bool) -> Result<(), StoreError> {
+    fn close(&self, clean: bool) -> Result<(), LedgerError> {
         self.inner.close(clean)
     }
 }
@@ -645,12 +651,12 @@ fn new_leased_keeper() -> (Arc<Keeper>, Arc<AtomicBool>) {
         owned: Arc::clone(&owned),
     };
     let metrics = Arc::new(Metrics::new());
-    let keeper = Keeper::new(Marks::default(), Arc::new(ledger), metrics, Duration::ZERO);
+    let keeper = Keeper::new(LoadedMarks::default(), Arc::new(ledger), metrics, Duration::ZERO);
     (keeper, owned)
 }
 
-fn ask_for_orders(token: u128) -> [Ask<'static>; 1] {
-    [Ask {
+fn ask_for_orders(token: u128) -> [FenceClaim<'static>; 1] {
+    [FenceClaim {
         name: "orders",
         claim: Claim::Token(Token(token)),
         format: TokenFormat::Integer,
@@ -669,7 +675,10 @@ fn without_ownership_nothing_is_admitted_and_nothing_raised() {
     owned.store(false, Ordering::SeqCst);
     assert!(keeper.quick(&ask_for_orders(1), true).is_none());
     let refused = admit_blocking(&keeper, &ask_for_orders(2), &wait_limit, TIMEOUT);
-    assert!(matches!(refused, Some(Err(Refused::NotOwner))), "{refused:?}");
+    assert!(
+        matches!(refused, Some(Err(AdmissionError::NotOwner))),
+        "{refused:?}"
+    );
     owned.store(true, Ordering::SeqCst);
     assert!(
         keeper.quick(&ask_for_orders(1), true).is_some(),
@@ -678,7 +687,7 @@ fn without_ownership_nothing_is_admitted_and_nothing_raised() {
 }
 
 #[test]
-fn what_began_before_a_lapse_is_over_with_it_although_the_ownership_is_regained() {
+fn what_began_before_an_expiry_is_over_with_it_although_the_ownership_is_regained() {
     let (keeper, owned) = new_leased_keeper();
     let wait_limit = WaitLimit::new(8);
     assert!(matches!(
@@ -693,8 +702,8 @@ fn what_began_before_a_lapse_is_over_with_it_although_the_ownership_is_regained(
     sent.commit().unwrap();
     let wakes = Arc::new(WakeCounter::default());
     let waker = Waker::from(Arc::clone(&wakes));
-    let mut place = upload.lapse_waiter().expect("the store is leased");
-    assert!(place.poll_lapsed(&mut Context::from_waker(&waker)).is_pending());
+    let mut place = upload.expiry_waiter().expect("the store is leased");
+    assert!(place.poll_expired(&mut Context::from_waker(&waker)).is_pending());
     let asks = ask_for_orders(2);
     let mut raise = keeper.admit(&asks, &wait_limit, true, CLIENT);
     assert!(
@@ -703,20 +712,23 @@ fn what_began_before_a_lapse_is_over_with_it_although_the_ownership_is_regained(
     );
 
     owned.store(false, Ordering::SeqCst);
-    keeper.lapse();
+    keeper.expire();
     assert!(wakes.0.load(Ordering::SeqCst) >= 2, "both are woken");
     owned.store(true, Ordering::SeqCst);
-    assert!(place.poll_lapsed(&mut Context::from_waker(&waker)).is_ready());
-    assert_eq!(upload.commit(), Err(Cut::NotOwner));
-    assert_eq!(upload.cut(), Cut::NotOwner);
+    assert!(place.poll_expired(&mut Context::from_waker(&waker)).is_ready());
+    assert_eq!(upload.commit(), Err(FlightCut::NotOwner));
+    assert_eq!(upload.cut(), FlightCut::NotOwner);
     assert!(!upload.is_current());
     let over = raise.poll(&mut Context::from_waker(&waker));
-    assert!(matches!(over, Poll::Ready(Err(Refused::NotOwner))), "{over:?}");
+    assert!(
+        matches!(over, Poll::Ready(Err(AdmissionError::NotOwner))),
+        "{over:?}"
+    );
     drop((upload, raise));
     sent.lose(); // its connection is reset
     assert_eq!(keeper.in_doubt(), 1);
     let raised = admit_blocking(&keeper, &ask_for_orders(3), &wait_limit, TIMEOUT);
-    let Some(Ok(Admitted { mut flight, .. })) = raised else {
+    let Some(Ok(AdmittedFlight { mut flight, .. })) = raised else {
         panic!("{raised:?}")
     };
     flight
@@ -726,7 +738,7 @@ fn what_began_before_a_lapse_is_over_with_it_although_the_ownership_is_regained(
 }
 
 #[test]
-fn a_keeper_that_has_left_its_seat_lets_nothing_through() {
+fn a_keeper_that_has_left_its_membership_lets_nothing_through() {
     let (keeper, _owned) = new_leased_keeper();
     let current_keeper = CurrentKeeper::new(Arc::clone(&keeper));
     let wait_limit = WaitLimit::new(8);
@@ -736,12 +748,12 @@ fn a_keeper_that_has_left_its_seat_lets_nothing_through() {
     ));
     let mut upload = keeper.quick(&ask_for_orders(1), true).unwrap();
     current_keeper.replace(Keeper::vacant(Arc::new(Metrics::new())));
-    assert_eq!(upload.commit(), Err(Cut::NotOwner));
+    assert_eq!(upload.commit(), Err(FlightCut::NotOwner));
     let vacant = current_keeper.get();
     assert!(!vacant.is_owner() && vacant.quick(&ask_for_orders(1), true).is_none());
     assert!(matches!(
         admit_blocking(&vacant, &ask_for_orders(1), &wait_limit, TIMEOUT),
-        Some(Err(Refused::NotOwner))
+        Some(Err(AdmissionError::NotOwner))
     ));
 }
 

@@ -9,34 +9,34 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
 use fencegate::base::{Token, TokenFormat};
-use fencegate::marks::ledger::file::{FileLedger, OpenError};
-use fencegate::marks::ledger::{Audit, Change, Found, Ledger, Mark, StoreError};
+use fencegate::marks::ledger::file::{FileLedger, FileOpenError};
+use fencegate::marks::ledger::{Ledger, LedgerError, Mark, MarkChange, ResetAudit, RunMarker};
 
 pub const SETTLE: Duration = Duration::from_secs(7);
 
 pub struct Opened {
     pub ledger: FileLedger,
-    pub found: Found,
+    pub found: RunMarker,
     pub marks: BTreeMap<String, u128>,
 }
 
-pub fn open(folder: &Path) -> Result<Opened, OpenError> {
+pub fn open(folder: &Path) -> Result<Opened, FileOpenError> {
     open_with(folder, SETTLE)
 }
 
 /// A child that another test is just starting has copies of all open files, with their locks. So a folder that was
 /// closed can seem to be in use for a moment.
-pub fn open_with(folder: &Path, settle_after: Duration) -> Result<Opened, OpenError> {
+pub fn open_with(folder: &Path, settle_after: Duration) -> Result<Opened, FileOpenError> {
     let began = Instant::now();
     loop {
         match open_once(folder, settle_after) {
-            Err(OpenError::InUse { .. }) if began.elapsed() < Duration::from_secs(3) => {}
+            Err(FileOpenError::InUse { .. }) if began.elapsed() < Duration::from_secs(3) => {}
             opened => return opened,
         }
     }
 }
 
-fn open_once(folder: &Path, settle_after: Duration) -> Result<Opened, OpenError> {
+fn open_once(folder: &Path, settle_after: Duration) -> Result<Opened, FileOpenError> {
     let mut marks = BTreeMap::new();
     let (ledger, found) = FileLedger::open(folder, settle_after, Arc::new(|_| ()), &mut |name, mark| {
         assert!(
@@ -55,18 +55,18 @@ pub fn mark(token: u128) -> Mark {
     }
 }
 
-pub fn raise(name: &str, token: u128) -> Change {
-    Change::Raise {
+pub fn raise(name: &str, token: u128) -> MarkChange {
+    MarkChange::Raise {
         name: name.into(),
         mark: mark(token),
     }
 }
 
-pub fn reset(name: &str, token: u128, reason: &str) -> Change {
-    Change::Reset {
+pub fn reset(name: &str, token: u128, reason: &str) -> MarkChange {
+    MarkChange::Reset {
         name: name.into(),
         mark: mark(token),
-        audit: Audit {
+        audit: ResetAudit {
             from: "99".into(),
             reason: reason.into(),
             by: "127.0.0.1:5".into(),
@@ -75,14 +75,14 @@ pub fn reset(name: &str, token: u128, reason: &str) -> Change {
 }
 
 /// Submits a change. The answer arrives on the returned channel.
-pub fn submit(ledger: &dyn Ledger, change: Change) -> Receiver<Result<(), StoreError>> {
-    let (send, answer) = channel();
+pub fn submit(ledger: &dyn Ledger, change: MarkChange) -> Receiver<Result<(), LedgerError>> {
+    let (send, response) = channel();
     ledger.submit(change, Box::new(move |result| send.send(result).unwrap()));
-    answer
+    response
 }
 
 /// Submits a change and waits for the answer.
-pub fn change(ledger: &dyn Ledger, change: Change) -> Result<(), StoreError> {
+pub fn change(ledger: &dyn Ledger, change: MarkChange) -> Result<(), LedgerError> {
     submit(ledger, change)
         .recv_timeout(Duration::from_secs(60))
         .expect("every submitted change gets an answer")

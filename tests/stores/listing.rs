@@ -6,14 +6,14 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use fencegate::base::{Token, TokenFormat};
-use fencegate::marks::keeper::{FenceView, Keeper, Marks};
-use fencegate::marks::ledger::{AuditEntry, Change, Done, Ledger, Mark, StoreError};
+use fencegate::marks::keeper::{FenceView, Keeper, LoadedMarks};
+use fencegate::marks::ledger::{AuditEntry, CommitCallback, Ledger, LedgerError, Mark, MarkChange};
 use fencegate::observe::Metrics;
 
 #[test]
 fn raise_that_is_saved_between_the_reads_of_the_ledger_and_the_table_is_shown() {
     let keeper = Keeper::new(
-        Marks::default(),
+        LoadedMarks::default(),
         Arc::new(Late::default()),
         Arc::new(Metrics::new()),
         Duration::ZERO,
@@ -42,33 +42,33 @@ fn raise_that_is_saved_between_the_reads_of_the_ledger_and_the_table_is_shown() 
 #[derive(Default)]
 struct Late {
     saved: Mutex<Option<(String, Mark)>>,
-    submitted: Mutex<Option<(Change, Done)>>,
+    submitted: Mutex<Option<(MarkChange, CommitCallback)>>,
 }
 
 impl Ledger for Late {
-    fn submit(&self, change: Change, done: Done) {
+    fn submit(&self, change: MarkChange, done: CommitCallback) {
         *self.submitted.lock().unwrap() = Some((change, done));
     }
 
-    fn scan(&self, _: &str, after: Option<&str>, _: usize) -> Result<Vec<(String, Mark)>, StoreError> {
+    fn scan(&self, _: &str, after: Option<&str>, _: usize) -> Result<Vec<(String, Mark)>, LedgerError> {
         let read = self.saved.lock().unwrap().clone().filter(|_| after.is_none());
         let submitted = self.submitted.lock().unwrap().take();
-        if let Some((Change::Raise { name, mark }, done)) = submitted {
+        if let Some((MarkChange::Raise { name, mark }, done)) = submitted {
             *self.saved.lock().unwrap() = Some((name.to_string(), mark));
             done(Ok(()));
         }
         Ok(read.into_iter().collect())
     }
 
-    fn audit_trail(&self, _: usize) -> Result<Vec<AuditEntry>, StoreError> {
+    fn audit_trail(&self, _: usize) -> Result<Vec<AuditEntry>, LedgerError> {
         Ok(Vec::new())
     }
 
-    fn note_settle_after(&self, _: Duration) -> Result<(), StoreError> {
+    fn note_settle_after(&self, _: Duration) -> Result<(), LedgerError> {
         Ok(())
     }
 
-    fn close(&self, _: bool) -> Result<(), StoreError> {
+    fn close(&self, _: bool) -> Result<(), LedgerError> {
         Ok(())
     }
 }

@@ -88,8 +88,8 @@ fn an_operator_sets_no_mark_of_another_kind_than_the_rules_read() {
             if verb == "reset" {
                 order.insert("reason".into(), "why".into());
             }
-            let answer = gate.post(&format!("/api/v1/fences/{verb}"), &order.into());
-            assert_eq!(answer.status, 400, "{verb}, seen: {seen}: {answer:?}");
+            let response = gate.post(&format!("/api/v1/fences/{verb}"), &order.into());
+            assert_eq!(response.status, 400, "{verb}, seen: {seen}: {response:?}");
         }
         assert_eq!(gate.put("/a", "42").status, 200);
         assert_eq!(gate.put("/a", "41").status, 412);

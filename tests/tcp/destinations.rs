@@ -9,13 +9,13 @@ use crate::harness::gate::{Gate, RULE, fences};
 
 #[track_caller]
 fn is_refused(gate: &Gate, words: &str, why: &str) {
-    let mut answer = String::new();
+    let mut response = String::new();
     open(gate, format!("FENCE - {words}\nwrite").as_bytes())
-        .read_to_string(&mut answer)
+        .read_to_string(&mut response)
         .unwrap();
     assert!(
-        answer.starts_with("FENCE REFUSED ") && answer.contains(why),
-        "{answer}"
+        response.starts_with("FENCE REFUSED ") && response.contains(why),
+        "{response}"
     );
 }
 
@@ -79,12 +79,12 @@ fn a_listener_with_one_backend_does_not_ignore_the_address() {
         &format!("9 TO 127.0.0.1:{}", other.port),
         "needs upstream.destinations",
     );
-    for (at, (word, port, answer)) in [("TO", backend.port, "OK"), ("ONLY", other.port, "ELSEWHERE")]
+    for (at, (word, port, response)) in [("TO", backend.port, "OK"), ("ONLY", other.port, "ELSEWHERE")]
         .iter()
         .enumerate()
     {
         let mut client = open(&gate, format!("FENCE - 1 {word} 127.0.0.1:{port}\n").as_bytes());
-        reads(&mut client, format!("FENCE {answer}\n").as_bytes());
+        reads(&mut client, format!("FENCE {response}\n").as_bytes());
         client.write_all(b"write").unwrap();
         backend.wait_for(at, b"write");
     }

@@ -15,7 +15,7 @@ use crate::harness::backends::Namespace;
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::sessions::{BY_TLV, Backend, Manners, is_reset, session, tcp, wait_for_metric};
 use crate::harness::gate::{
-    Gate, OK, PATIENCE, Pki, RawBackend, Setup, ask, pattern, put, read_head, read_rest, wait_until,
+    Gate, OK, Pki, RawBackend, Setup, TIMEOUT, ask, pattern, put, read_head, read_rest, wait_until,
 };
 use crate::harness::redis::{self, Client, Server, written};
 
@@ -216,7 +216,7 @@ fn session_in_doubt_leaves_no_bytes_in_the_kernel() {
     wait_for_metric(&gate, "fencegate_in_doubt_writes", &[], 1.0);
     gate.raise("a", 2);
     go_on.send(()).unwrap();
-    assert!(received.recv_timeout(PATIENCE).unwrap() < MEDIUM);
+    assert!(received.recv_timeout(TIMEOUT).unwrap() < MEDIUM);
 }
 
 #[test]
@@ -269,13 +269,13 @@ fn stopped_owner_leaves_no_committed_byte_in_its_kernel() {
     let second = instance(&setup, &etcd, "3s", backend.port);
     let body_len = 3 * MEDIUM;
     let _old = put("/a/x", 1).body(bytes_of(body_len)).spawn(first.port);
-    received.recv_timeout(PATIENCE).unwrap();
+    received.recv_timeout(TIMEOUT).unwrap();
     // The gate gives its kernel all that it wants to.
     sleep(Duration::from_millis(500));
     first.signal(libc::SIGSTOP);
     active(second).send(put("/a/x", 2)).is_ok();
     go_on.send(()).unwrap();
-    assert!(received.recv_timeout(PATIENCE).unwrap() < body_len);
+    assert!(received.recv_timeout(TIMEOUT).unwrap() < body_len);
 }
 
 /// A signal from the test to its backend.

@@ -16,7 +16,7 @@ use crate::harness::backends::{free_port, installed, program, python, run};
 use crate::harness::gate::sessions::{
     BY_PREFACE, BY_TLV, Backend, End, Manners, holder, is_reset, open, tcp,
 };
-use crate::harness::gate::{Gate, PATIENCE, Pki, wait_until};
+use crate::harness::gate::{Gate, Pki, TIMEOUT, wait_until};
 use crate::harness::pages::{blocks, page, section};
 use crate::harness::poll::wait_until_listening;
 
@@ -41,7 +41,7 @@ impl Server {
             port,
             child,
         };
-        wait_until_listening(&mut server.child, port, PATIENCE, || "the server".into());
+        wait_until_listening(&mut server.child, port, TIMEOUT, || "the server".into());
         server
     }
 
@@ -185,7 +185,7 @@ fn haproxy_in_front_says_who_the_client_is() {
             command
         });
         let mut client = TcpStream::connect(("127.0.0.1", haproxy.port)).unwrap();
-        client.set_read_timeout(Some(PATIENCE)).unwrap();
+        client.set_read_timeout(Some(TIMEOUT)).unwrap();
         client.write_all(b"FENCE a 1\nhello").unwrap();
         let own = client.local_addr().unwrap();
         let mut expected = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x00\x0c\x7f\0\0\x01\x7f\0\0\x01".to_vec();

@@ -623,7 +623,7 @@ fn whoever_waits_for_too_long_is_reset_and_the_raise_goes_on() {
 /// Opens sessions until one is admitted. On a busy machine, even the write to the disk may need longer than
 /// `drain_timeout`. The backend must send nothing.
 fn open_until_admitted(gate: &Gate, token: u64, bytes: &[u8]) -> TcpStream {
-    let admitted = retry(gate::PATIENCE, Duration::ZERO, || {
+    let admitted = retry(gate::TIMEOUT, Duration::ZERO, || {
         let mut client = session(gate, "a", token, bytes);
         client.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
         match client.read(&mut [0]) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::harness::backends::{program, run};
 use crate::harness::gate::sessions::{BY_PREFACE, BY_TLV, is_reset, reads, session, tcp};
 use crate::harness::gate::slow::{LARGE, LIMITS, PAUSE, STEP, UPLOAD, cuts, read_steadily, small_buffer};
-use crate::harness::gate::{self, PATIENCE, RawBackend};
+use crate::harness::gate::{self, RawBackend, TIMEOUT};
 use crate::harness::redis;
 
 #[test]
@@ -68,5 +68,5 @@ fn hold_waits_while_a_slow_store_reads_what_the_job_has_left_behind() {
     let job = format!("P=${{TO##*:}}; head -c {SENT} /dev/zero > /dev/tcp/127.0.0.1/${{P%/*}}; touch ended");
     let output = run(hold.args(words.split(' ')).arg(job));
     assert!(!output.is_fine().err.contains("closed now"), "{output:?}");
-    assert_eq!(received.recv_timeout(PATIENCE), Ok(SENT));
+    assert_eq!(received.recv_timeout(TIMEOUT), Ok(SENT));
 }

@@ -32,9 +32,9 @@ fn set_and_quit(gate: &Gate, token: u64) -> TcpStream {
         gate,
         format!("FENCE a {token}\nset k 0 0 1\r\nx\r\nquit\r\n").as_bytes(),
     );
-    let mut answer = String::new();
-    session.read_to_string(&mut answer).unwrap();
-    assert_eq!(answer, "STORED\r\n");
+    let mut response = String::new();
+    session.read_to_string(&mut response).unwrap();
+    assert_eq!(response, "STORED\r\n");
     session
 }
 

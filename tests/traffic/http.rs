@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use super::{OBSERVE, ORDERS, assert_shows, enforce, observing, reasons};
 use crate::harness::gate::sessions::wait_for_metric;
 use crate::harness::gate::{
-    Conn, Front, Gate, OK, PATIENCE, RawBackend, Setup, api, ask, h2, put, read_head, start_with,
+    Conn, Front, Gate, OK, RawBackend, Setup, TIMEOUT, api, ask, h2, put, read_head, start_with,
 };
 
 const RULES: &str = r#"
@@ -99,7 +99,7 @@ fn compare(setup: &Setup, requests: &[(&str, &str, &str)]) -> usize {
         refused.extend((strict.status != 200).then(|| strict.reason().to_owned()));
         refused.sort();
         assert_eq!(send(&observing, *request).status, 200, "{request:?}");
-        let (head, body) = arrived.recv_timeout(PATIENCE).unwrap();
+        let (head, body) = arrived.recv_timeout(TIMEOUT).unwrap();
         // The store reads each byte as a character.
         let line: String = request.0.bytes().map(char::from).collect();
         assert_eq!(format!("{} {}", head.method, head.target), line);

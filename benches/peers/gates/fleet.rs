@@ -16,7 +16,7 @@ use crate::configs::PASSWORD;
 use crate::cores;
 use crate::options::{cache, candidates};
 use crate::process::poll::retry;
-use crate::process::{PATIENCE, Process, free_port};
+use crate::process::{Process, TIMEOUT, free_port};
 
 /// After this time without a write, a gate has left a resource.
 pub const UNTIL_LEFT: Duration = Duration::from_secs(10);
@@ -165,13 +165,13 @@ impl Gate {
 
     /// Waits until the admin address answers with 200.
     pub fn wait_for(&self, path: &str) {
-        let answer = retry(PATIENCE, Duration::from_millis(5), || {
+        let response = retry(TIMEOUT, Duration::from_millis(5), || {
             match get(self.admin, path) {
                 Err(why) if !self.process.has_ended() => Err(why),
                 last => Ok(last),
             }
         });
-        if let Err(why) = answer.flatten() {
+        if let Err(why) = response.flatten() {
             let log = &self.site.log;
             let text = fs::read_to_string(log).unwrap();
             let last = text.lines().last().unwrap_or_default();

@@ -70,11 +70,11 @@ impl Holder {
     /// Tries until a write succeeds. Returns the seconds from `since` to its answer.
     pub fn insist(&mut self, since: Instant) -> Outcome {
         while let Err(why) = self.write("x") {
-            if since.elapsed() > patience() {
+            if since.elapsed() > timeout() {
                 let (protocol, resource) = (self.protocol, &self.resource);
                 return Err(format!(
                     "{protocol:?}: no write to {resource} in {:?}: {why}",
-                    patience()
+                    timeout()
                 ));
             }
             // This adds at most 1 % for each gate that the holder tries.
@@ -167,18 +167,18 @@ impl Drop for Holder {
 }
 
 /// Longer than any wait that a case expects.
-fn patience() -> Duration {
+fn timeout() -> Duration {
     Duration::from_secs(if is_trial() { 50 } else { 130 })
 }
 
 fn patiently<T, E: Error + 'static>(work: impl Future<Output = Result<T, E>>) -> Exchange<T> {
-    Ok(RUNTIME.block_on(async { tokio::time::timeout(patience(), work).await })??)
+    Ok(RUNTIME.block_on(async { tokio::time::timeout(timeout(), work).await })??)
 }
 
 pub fn open(port: u16) -> io::Result<BufReader<TcpStream>> {
     let stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(patience()))?;
+    stream.set_read_timeout(Some(timeout()))?;
     Ok(BufReader::new(stream))
 }
 
@@ -224,14 +224,14 @@ pub fn read_line(stream: &mut BufReader<TcpStream>) -> io::Result<String> {
 /// The body of an answer with 200.
 pub fn get(port: u16, path: &str) -> Outcome<String> {
     let ask = || {
-        let (mut stream, mut answer) = (open(port)?, String::new());
+        let (mut stream, mut response) = (open(port)?, String::new());
         // With this version the body has no chunks.
         let request = format!("GET {path} HTTP/1.0\r\nHost: 127.0.0.1:{port}\r\n\r\n");
         stream.get_mut().write_all(request.as_bytes())?;
-        stream.read_to_string(&mut answer).map(|_| answer)
+        stream.read_to_string(&mut response).map(|_| response)
     };
-    let answer = ask().map_err(|error: io::Error| error.to_string())?;
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
+    let response = ask().map_err(|error: io::Error| error.to_string())?;
+    let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
     match head.split(' ').nth(1) {
         Some("200") => Ok(body.into()),
         _ => Err(body.split_whitespace().collect::<Vec<_>>().join(" ")),

@@ -26,7 +26,7 @@ use crate::process::free_port;
 const PAUSE: Duration = Duration::from_millis(500);
 /// Between the starts of two scenes, so that they seldom need the processor at the same moment.
 const OFFSET: Duration = Duration::from_millis(37);
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub fn redis(sheet: &mut Sheet) {
     let port = free_port();
@@ -158,7 +158,7 @@ impl Scene {
         let mut counts = Vec::new();
         for work in self.works() {
             for _ in 0..number("FENCEGATE_SAMPLES", 5) {
-                let count = timeout(PATIENCE, self.count(work, &mut clients)).await;
+                let count = timeout(TIMEOUT, self.count(work, &mut clients)).await;
                 counts.push((work, count.expect("an order ends")));
             }
         }
@@ -201,10 +201,10 @@ impl Scene {
         let mut client = C::connect(self.gates[gate].port, true).await;
         let (account, stale, present) = (next_number(), next_number(), next_number());
         client.deposit(account, present).await.unwrap();
-        let answer = client.deposit(account, stale).await;
+        let response = client.deposit(account, stale).await;
         assert!(
-            answer.as_ref().is_err_and(|why| why.contains("stale")),
-            "a stale token has got {answer:?}"
+            response.as_ref().is_err_and(|why| why.contains("stale")),
+            "a stale token has got {response:?}"
         );
     }
 

@@ -181,7 +181,7 @@ async fn echo(mut stream: TcpStream) -> io::Result<()> {
 async fn relay(mut gate: TcpStream, port: u16) -> io::Result<()> {
     let mut store = TcpStream::connect(("127.0.0.1", port)).await?;
     store.set_nodelay(true)?;
-    let (mut request, mut answer) = ([0; 4096], [0; 4096]);
+    let (mut request, mut response) = ([0; 4096], [0; 4096]);
     let mut is_sending = true;
     loop {
         // A read that doesn't win has taken no bytes.
@@ -197,9 +197,9 @@ async fn relay(mut gate: TcpStream, port: u16) -> io::Result<()> {
                     store.shutdown().await?;
                 }
             }
-            len = store.read(&mut answer) => match len? {
+            len = store.read(&mut response) => match len? {
                 0 => return Ok(()),
-                len => gate.write_all(&answer[..len]).await?,
+                len => gate.write_all(&response[..len]).await?,
             },
         }
     }

@@ -1,42 +1,42 @@
 //! Finds the gate that `-c FILE` means: the one that was started with this file. The file's text only counts if
-//! there is no [`Note`] of such a gate, or if there are several.
+//! there is no [`DiscoveryRecord`] of such a gate, or if there are several.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use crate::base::Secret;
-use crate::cli::failed::Failed;
+use crate::cli::error::CliError;
 use crate::cli::load_for_client;
-use crate::cli::text::plain;
-use crate::server::Note;
+use crate::cli::text::escape_controls;
+use crate::server::DiscoveryRecord;
 
 /// How to reach a gate.
-pub(super) struct Found {
+pub(super) struct AdminAddress {
     pub(super) url: String,
     pub(super) token: Option<Secret>,
 }
 
-pub(super) fn gate_of(file: &Path, has_own_token: bool) -> Result<Found, Failed> {
-    let notes = usable_notes(has_own_token);
-    let started = started_with(file, &notes);
-    if let [note] = started[..] {
-        return Ok(Found::in_note(note));
+pub(super) fn gate_for_config(file: &Path, has_own_token: bool) -> Result<AdminAddress, CliError> {
+    let records = usable_records(has_own_token);
+    let started = started_with(file, &records);
+    if let [record] = started[..] {
+        return Ok(AdminAddress::in_record(record));
     }
     let admin = load_for_client(file).map(|config| config.admin);
     if !started.is_empty() {
         let bind = admin.ok().map(|admin| admin.bind);
-        let named = started.iter().find(|note| Some(note.bind) == bind);
+        let named = started.iter().find(|record| Some(record.bind) == bind);
         return named
-            .map(|note| Found::in_note(note))
-            .ok_or_else(|| several(file, &started));
+            .map(|record| AdminAddress::in_record(record))
+            .ok_or_else(|| several_gates_error(file, &started));
     }
-    let admin = admin.map_err(|failed| {
-        Failed::wrong(format!(
+    let admin = admin.map_err(|error| {
+        CliError::usage(format!(
             "{}\nno running gate was found that was started with this file; give its admin address with --admin",
-            failed.message.trim_end()
+            error.message.trim_end()
         ))
     })?;
-    Ok(Found {
+    Ok(AdminAddress {
         url: local_url(admin.bind, admin.tls.is_some()),
         token: admin.token,
     })
@@ -44,17 +44,22 @@ pub(super) fn gate_of(file: &Path, has_own_token: bool) -> Result<Found, Failed>
 
 /// The folder in `/proc` of a gate that was started with this file.
 pub(in crate::cli) fn process_of(file: &Path) -> Option<PathBuf> {
-    Some(started_with(file, &Note::all()).first()?.process.clone())
+    Some(
+        started_with(file, &DiscoveryRecord::all())
+            .first()?
+            .process
+            .clone(),
+    )
 }
 
 /// The gate at the default admin address, or at that port of all addresses. Its own user and root get its token from
 /// its note.
-pub(super) fn usual_gate(has_own_token: bool) -> Found {
-    let notes = usable_notes(has_own_token);
+pub(super) fn default_gate(has_own_token: bool) -> AdminAddress {
+    let records = usable_records(has_own_token);
     let at = |ip: IpAddr| {
-        notes
+        records
             .iter()
-            .find(|note| note.bind == SocketAddr::new(ip, USUAL_PORT))
+            .find(|record| record.bind == SocketAddr::new(ip, DEFAULT_PORT))
     };
     let hosts = [
         Ipv4Addr::LOCALHOST.into(),
@@ -62,47 +67,47 @@ pub(super) fn usual_gate(has_own_token: bool) -> Found {
         Ipv6Addr::UNSPECIFIED.into(),
         Ipv6Addr::LOCALHOST.into(),
     ];
-    let without_note = || Found {
-        url: format!("{}:{USUAL_PORT}", Ipv4Addr::LOCALHOST),
+    let without_record = || AdminAddress {
+        url: format!("{}:{DEFAULT_PORT}", Ipv4Addr::LOCALHOST),
         token: None,
     };
     hosts
         .into_iter()
         .find_map(at)
-        .map_or_else(without_note, Found::in_note)
+        .map_or_else(without_record, AdminAddress::in_record)
 }
 
 /// Any user can leave a note. So `has_own_token` leaves out the notes of other users: they must not decide where
 /// this token is sent.
-fn usable_notes(has_own_token: bool) -> Vec<Note> {
-    let mut notes = Note::all();
-    notes.retain(|note| !(has_own_token && note.is_of_another_user));
-    notes
+fn usable_records(has_own_token: bool) -> Vec<DiscoveryRecord> {
+    let mut records = DiscoveryRecord::all();
+    records.retain(|record| !(has_own_token && record.is_of_another_user));
+    records
 }
 
-impl Found {
-    fn in_note(note: &Note) -> Found {
-        let token = note.token.as_ref();
-        Found {
-            url: local_url(note.bind, note.has_tls),
+impl AdminAddress {
+    fn in_record(record: &DiscoveryRecord) -> AdminAddress {
+        let token = record.token.as_ref();
+        AdminAddress {
+            url: local_url(record.bind, record.has_tls),
             token: token.and_then(|token| Secret::of_file(token.as_bytes())),
         }
     }
 }
 
 /// A link to the file only counts if no gate was started with the link itself.
-fn started_with<'n>(file: &Path, notes: &'n [Note]) -> Vec<&'n Note> {
-    let with = |is_same: fn(&Path, &Path) -> bool| -> Vec<&Note> {
-        let fitting = notes.iter().filter(|note| note.has_our_variables());
-        fitting.filter(|note| is_same(note.file(), file)).collect()
+fn started_with<'n>(file: &Path, records: &'n [DiscoveryRecord]) -> Vec<&'n DiscoveryRecord> {
+    let with = |is_same: fn(&Path, &Path) -> bool| -> Vec<&DiscoveryRecord> {
+        let fitting = records.iter().filter(|record| record.has_our_variables());
+        fitting.filter(|record| is_same(record.file(), file)).collect()
     };
     let mut started = with(is_same_name);
     if started.is_empty() {
         started = with(is_same_file);
     }
     // A new child process has its parent's note for a moment.
-    started.sort_by_key(|note| note.bind);
-    started.dedup_by_key(|note| note.bind);
+    started.sort_by_key(|record| record.bind);
+    started.dedup_by_key(|record| record.bind);
     started
 }
 
@@ -122,11 +127,11 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
     is_same_name(one, other) || resolved(one).is_some_and(|one| Some(one) == resolved(other))
 }
 
-fn several(file: &Path, started: &[&Note]) -> Failed {
-    let addresses: Vec<String> = started.iter().map(|note| note.bind.to_string()).collect();
-    Failed::wrong(format!(
+fn several_gates_error(file: &Path, started: &[&DiscoveryRecord]) -> CliError {
+    let addresses: Vec<String> = started.iter().map(|record| record.bind.to_string()).collect();
+    CliError::usage(format!(
         "several gates were started with {}, with the admin addresses {}; choose one with --admin",
-        plain(&file.to_string_lossy()),
+        escape_controls(&file.to_string_lossy()),
         addresses.join(" and ")
     ))
 }
@@ -146,4 +151,4 @@ fn local_url(bind: SocketAddr, has_tls: bool) -> String {
     format!("{scheme}://{}", SocketAddr::new(ip, bind.port()))
 }
 
-const USUAL_PORT: u16 = 9901;
+const DEFAULT_PORT: u16 = 9901;

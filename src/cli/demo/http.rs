@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 
 /// Where an object is, and the token that goes with each request.
 #[derive(Clone, Copy, Debug)]
-pub struct Target<'a> {
+pub struct HttpTarget<'a> {
     address: SocketAddr,
     path: &'a str,
     token: Option<u64>,
@@ -17,13 +17,13 @@ pub struct Target<'a> {
 
 /// An answer, read whole.
 #[derive(Debug)]
-pub struct Answer {
+pub struct DemoResponse {
     pub status: u16,
     head: String,
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl DemoResponse {
     /// The value of a header field; empty where there is none.
     pub fn field(&self, name: &str) -> &str {
         let fields = self.head.lines().filter_map(|line| line.split_once(": "));
@@ -32,21 +32,21 @@ impl Answer {
     }
 }
 
-impl<'a> Target<'a> {
-    pub fn new(address: SocketAddr, path: &'a str, token: Option<u64>) -> Target<'a> {
-        Target { address, path, token }
+impl<'a> HttpTarget<'a> {
+    pub fn new(address: SocketAddr, path: &'a str, token: Option<u64>) -> HttpTarget<'a> {
+        HttpTarget { address, path, token }
     }
 
     /// Sends a whole request and reads its answer.
-    pub async fn ask(self, method: &str, body: &[u8]) -> io::Result<Answer> {
+    pub async fn request(self, method: &str, body: &[u8]) -> io::Result<DemoResponse> {
         let mut stream = self.begin(method, body.len()).await?;
         stream.write_all(body).await?;
-        read_answer(stream).await
+        read_response(stream).await
     }
 
     /// Sends the head of a request whose body has `length` bytes.
     pub async fn begin(self, method: &str, length: usize) -> io::Result<TcpStream> {
-        let Target { address, path, token } = self;
+        let HttpTarget { address, path, token } = self;
         let token = token.map_or_else(String::new, |token| format!("Fencing-Token: {token}\r\n"));
         let head = format!(
             "{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n{token}Content-Length: {length}\r\n\r\n"
@@ -58,7 +58,7 @@ impl<'a> Target<'a> {
 }
 
 /// Reads the answer to a request that was sent.
-pub async fn read_answer(stream: TcpStream) -> io::Result<Answer> {
+pub async fn read_response(stream: TcpStream) -> io::Result<DemoResponse> {
     let mut stream = BufReader::new(stream);
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
@@ -67,13 +67,13 @@ pub async fn read_answer(stream: TcpStream) -> io::Result<Answer> {
         }
     }
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
-    let mut answer = Answer {
+    let mut response = DemoResponse {
         status: status.ok_or(io::ErrorKind::InvalidData)?,
         head,
         body: vec![],
     };
-    let length = answer.field("Content-Length").parse();
-    answer.body.resize(length.map_err(io::Error::other)?, 0);
-    stream.read_exact(&mut answer.body).await?;
-    Ok(answer)
+    let length = response.field("Content-Length").parse();
+    response.body.resize(length.map_err(io::Error::other)?, 0);
+    stream.read_exact(&mut response.body).await?;
+    Ok(response)
 }

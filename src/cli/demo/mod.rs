@@ -21,14 +21,17 @@ use futures_util::future::select_all;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
 
-pub use store::{StoreArgs, run as run_store};
-pub use worker::{WorkerArgs, run as run_worker};
+pub use store::{DemoStoreArgs, run as run_store};
+pub use worker::{DemoWorkerArgs, run as run_worker};
 
-use super::failed::Failed;
-use super::process::{self, because};
+use super::error::CliError;
+use super::process::{self, with_context};
 use output::{explain, heading, print};
-use setup::{LEASE, Lock, Server, ask_store, start_gate, start_store};
+use setup::{DemoLock, LEASE, ServerProcess, request_store, start_gate, start_store};
 use story::{Story, WITH_GATE, WITHOUT_GATE};
+
+#[doc(hidden)]
+pub use crate::released::names::cli::demo::*;
 
 /// Show a paused lock holder's late write corrupting a store, and the gate refusing it
 #[derive(clap::Args, Debug)]
@@ -47,56 +50,56 @@ pub fn run(args: &DemoArgs) -> ExitCode {
 }
 
 /// Runs on this thread alone: the kernel kills the demo's processes when the thread that started them ends.
-fn block_on(task: impl Future<Output = Result<(), Failed>>) -> ExitCode {
+fn block_on(task: impl Future<Output = Result<(), CliError>>) -> ExitCode {
     let ended = super::runtime().and_then(|runtime| runtime.block_on(task));
-    ended.map_or_else(|failed| failed.report(), |()| ExitCode::SUCCESS)
+    ended.map_or_else(|error| error.report(), |()| ExitCode::SUCCESS)
 }
 
-async fn play_until_signal(args: &DemoArgs) -> Result<(), Failed> {
+async fn play_until_signal(args: &DemoArgs) -> Result<(), CliError> {
     let kinds = [
         SignalKind::interrupt(),
         SignalKind::terminate(),
         SignalKind::hangup(),
     ];
     let signals: Result<Vec<Signal>, _> = kinds.into_iter().map(signal).collect();
-    let mut signals = signals.map_err(because("the demo can't listen for Ctrl-C"))?;
+    let mut signals = signals.map_err(with_context("the demo can't listen for Ctrl-C"))?;
     let folder = process::make_folder("demo")?;
     // The branch that loses is dropped, and with it all processes that it has started.
     let played = tokio::select! {
         played = play(args, &folder) => played,
-        () = any(&mut signals) => Err(Failed::now("interrupted; everything that the demo had started is ended")),
+        () = any_signal(&mut signals) => Err(CliError::runtime("interrupted; everything that the demo had started is ended")),
     };
     let outcome = match played {
         Ok(servers) if args.keep => tokio::select! {
-            ended = keep(servers) => Err(ended),
-            () = any(&mut signals) => Ok(()),
+            ended = keep_running(servers) => Err(ended),
+            () = any_signal(&mut signals) => Ok(()),
         },
         played => played.map(drop),
     };
     // Before the folder is removed, because a process that still runs could write into it.
-    process::wait_for_the_end();
+    process::reap_children();
     // The system cleans its temporary folder of what can't be removed here.
     let _ = std::fs::remove_dir_all(&folder);
     outcome
 }
 
-async fn any(signals: &mut [Signal]) {
+async fn any_signal(signals: &mut [Signal]) {
     select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv()))).await;
 }
 
 /// The servers that run when the story is over.
-struct Servers {
-    store: Server,
+struct DemoServers {
+    store: ServerProcess,
     /// The gate, and its admin address.
-    gate: Option<(Server, SocketAddr)>,
+    gate: Option<(ServerProcess, SocketAddr)>,
 }
 
-async fn play(args: &DemoArgs, folder: &Path) -> Result<Servers, Failed> {
+async fn play(args: &DemoArgs, folder: &Path) -> Result<DemoServers, CliError> {
     let begin = Instant::now();
     let store = start_store(folder).await?;
     introduce(&store);
     let mut story = Story {
-        lock: Lock::new(),
+        lock: DemoLock::new(),
         store: store.address,
         gate: None,
         endings: vec![],
@@ -124,10 +127,10 @@ async fn play(args: &DemoArgs, folder: &Path) -> Result<Servers, Failed> {
     if let Some((gate, _)) = &gate {
         with_hold::play(folder, store.address, gate.address).await?;
     }
-    Ok(Servers { store, gate })
+    Ok(DemoServers { store, gate })
 }
 
-fn introduce(store: &Server) {
+fn introduce(store: &ServerProcess) {
     heading("fencegate demo: what a paused lock holder does to your data");
     explain(&format!(
         "A store runs as process {} (a folder served over HTTP, at {}). It knows nothing of tokens. A lock service gives leases of {} ms. With each lease comes \
@@ -142,7 +145,7 @@ fn introduce(store: &Server) {
     );
 }
 
-fn introduce_gate(gate: &Server) {
+fn introduce_gate(gate: &ServerProcess) {
     heading("Now fencegate runs in front of the same store, which doesn't know about it.");
     explain(&format!(
         "`fencegate serve` runs as process {}, at {}. For each bucket it keeps the highest token that it has seen. The workers send theirs \
@@ -153,12 +156,12 @@ fn introduce_gate(gate: &Server) {
 }
 
 /// Lets the user try the servers. Returns only if one of them has ended by itself.
-async fn keep(servers: Servers) -> Failed {
+async fn keep_running(servers: DemoServers) -> CliError {
     let (mut store, Some((mut gate, admin))) = (servers.store, servers.gate) else {
-        return Failed::now("no gate runs");
+        return CliError::runtime("no gate runs");
     };
-    if let Err(failed) = ask_store(store.address, "PUT", "/try-it", "").await {
-        return failed;
+    if let Err(error) = request_store(store.address, "PUT", "/try-it", "").await {
+        return error;
     }
     heading("Try it yourself, in another terminal");
     print(&format!(
@@ -178,5 +181,5 @@ async fn keep(servers: Servers) -> Failed {
         ended = store.process.wait() => ("store", ended),
         ended = gate.process.wait() => ("gate", ended),
     };
-    Failed::now(format!("the {what} has ended by itself: {ended:?}"))
+    CliError::runtime(format!("the {what} has ended by itself: {ended:?}"))
 }

@@ -9,37 +9,37 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::http::Target;
-use crate::cli::failed::Failed;
-use crate::cli::process::{PATIENCE, because, start, start_logged, this_program, wait_for};
+use super::http::HttpTarget;
+use crate::cli::error::CliError;
+use crate::cli::process::{TIMEOUT, start, start_logged, this_program, wait_for, with_context};
 
 /// How long a lease lasts.
 pub const LEASE: Duration = Duration::from_secs(1);
 
 /// A process that listens.
-pub struct Server {
+pub struct ServerProcess {
     pub process: Child,
     pub address: SocketAddr,
 }
 
 /// The lock service: it gives leases, each with a token that is higher than all before it. It can end a
 /// lease, but it can't take back what a holder has sent.
-pub struct Lock {
+pub struct DemoLock {
     token: u64,
     pub ends: Instant,
 }
 
-impl Lock {
+impl DemoLock {
     /// One that nobody holds.
-    pub fn new() -> Lock {
-        Lock {
+    pub fn new() -> DemoLock {
+        DemoLock {
             token: 0,
             ends: Instant::now(),
         }
     }
 
     /// Waits until the lease before has ended, and returns the next token.
-    pub async fn take(&mut self) -> u64 {
+    pub async fn acquire(&mut self) -> u64 {
         sleep_until(self.ends).await;
         self.token += 1;
         self.ends = Instant::now() + LEASE;
@@ -61,23 +61,23 @@ impl Lock {
 pub type Booking = (&'static str, i64);
 
 /// A worker's process. It tells each step in a line, and goes on when it gets one.
-pub struct Worker {
+pub struct WorkerProcess {
     pub process: Child,
     pub booking: Booking,
     steps: Lines<BufReader<ChildStdout>>,
     stdin: ChildStdin,
 }
 
-impl Worker {
+impl WorkerProcess {
     /// Starts a worker that adds its booking to the account at `path`.
-    pub fn start(booking: Booking, server: SocketAddr, path: &str) -> Result<Worker, Failed> {
+    pub fn start(booking: Booking, server: SocketAddr, path: &str) -> Result<WorkerProcess, CliError> {
         let (name, amount) = (booking.0, booking.1.to_string());
         let mut command = this_program()?;
         command.args(["demo-worker", name, &amount, &server.to_string(), path]);
         let mut process = start(command.stdin(Stdio::piped()).stdout(Stdio::piped()))?;
         let stdout = process.stdout.take().expect("it was asked to be a pipe");
         let stdin = process.stdin.take().expect("it was asked to be a pipe");
-        Ok(Worker {
+        Ok(WorkerProcess {
             process,
             booking,
             steps: BufReader::new(stdout).lines(),
@@ -86,12 +86,12 @@ impl Worker {
     }
 
     /// Waits for the step that begins with this word, and returns the rest of its line.
-    pub async fn step(&mut self, word: &str) -> Result<String, Failed> {
-        let line = timeout(PATIENCE, self.steps.next_line()).await;
+    pub async fn step(&mut self, word: &str) -> Result<String, CliError> {
+        let line = timeout(TIMEOUT, self.steps.next_line()).await;
         let line = line.ok().and_then(Result::ok).flatten().unwrap_or_default();
         match line.strip_prefix(word) {
             Some(rest) => Ok(rest.trim().to_owned()),
-            None => Err(Failed::now(format!(
+            None => Err(CliError::runtime(format!(
                 "worker {} should report the step {word:?}, but reported {line:?}",
                 self.booking.0
             ))),
@@ -99,28 +99,31 @@ impl Worker {
     }
 
     /// Lets the worker go on. If it is stopped, it finds the line when it is resumed.
-    pub async fn go_on(&mut self, line: &str) -> Result<(), Failed> {
+    pub async fn resume(&mut self, line: &str) -> Result<(), CliError> {
         let written = self.stdin.write_all(format!("{line}\n").as_bytes()).await;
-        written.map_err(because(format!("worker {} has ended too early", self.booking.0)))
+        written.map_err(with_context(format!(
+            "worker {} has ended too early",
+            self.booking.0
+        )))
     }
 }
 
 /// Starts the store: this program, which serves a folder over HTTP.
-pub async fn start_store(folder: &Path) -> Result<Server, Failed> {
+pub async fn start_store(folder: &Path) -> Result<ServerProcess, CliError> {
     let files = folder.join("store");
-    std::fs::create_dir(&files).map_err(because(format!("{} can't be made", files.display())))?;
+    std::fs::create_dir(&files).map_err(with_context(format!("{} can't be made", files.display())))?;
     let mut command = this_program()?;
     command.arg("demo-store").arg("--dir").arg(files);
     let mut process = start(command.stdout(Stdio::piped()))?;
     let stdout = process.stdout.take().expect("it was asked to be a pipe");
     let line = BufReader::new(stdout).lines().next_line().await.ok().flatten();
     let address = line.and_then(|line| line.strip_prefix("listening ")?.parse().ok());
-    let address = address.ok_or_else(|| Failed::now("the store did not start"))?;
-    Ok(Server { process, address })
+    let address = address.ok_or_else(|| CliError::runtime("the store did not start"))?;
+    Ok(ServerProcess { process, address })
 }
 
 /// Starts the gate in front of the store. Returns its admin address too.
-pub async fn start_gate(folder: &Path, store: SocketAddr) -> Result<(Server, SocketAddr), Failed> {
+pub async fn start_gate(folder: &Path, store: SocketAddr) -> Result<(ServerProcess, SocketAddr), CliError> {
     let (config, log) = (folder.join("fencegate.yaml"), folder.join("gate.log"));
     let mut tries_left = 3;
     loop {
@@ -128,19 +131,19 @@ pub async fn start_gate(folder: &Path, store: SocketAddr) -> Result<(Server, Soc
         let (address, admin) = free_ports()?;
         write_file(&config, &gate_config(folder, address, admin, store))?;
         let mut process = start_logged(this_program()?.arg("serve").arg("-c").arg(&config), &log)?;
-        let readyz = Target::new(admin, "/readyz", None);
+        let readyz = HttpTarget::new(admin, "/readyz", None);
         let is_ready = async || {
             readyz
-                .ask("GET", b"")
+                .request("GET", b"")
                 .await
                 .ok()
-                .filter(|answer| answer.status == 200)
+                .filter(|response| response.status == 200)
         };
         match wait_for("the gate", &mut process, &log, is_ready).await {
-            Ok(_) => return Ok((Server { process, address }, admin)),
+            Ok(_) => return Ok((ServerProcess { process, address }, admin)),
             // Another program may have taken one of the ports meanwhile.
             Err(_) if tries_left > 0 => {}
-            Err(failed) => return Err(failed),
+            Err(error) => return Err(error),
         }
     }
 }
@@ -171,26 +174,35 @@ listeners:
 }
 
 /// Two ports that are free now.
-pub fn free_ports() -> Result<(SocketAddr, SocketAddr), Failed> {
+pub fn free_ports() -> Result<(SocketAddr, SocketAddr), CliError> {
     let listen = || std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
     // Both are bound at the same time, so that they differ.
     let both = listen().and_then(|one| Ok((one.local_addr()?, listen()?.local_addr()?)));
-    both.map_err(because("no port of 127.0.0.1 is free"))
+    both.map_err(with_context("no port of 127.0.0.1 is free"))
 }
 
 /// Writes a file of the demo's own.
-pub fn write_file(path: &PathBuf, text: &str) -> Result<(), Failed> {
-    std::fs::write(path, text).map_err(because(format!("{} can't be written", path.display())))
+pub fn write_file(path: &PathBuf, text: &str) -> Result<(), CliError> {
+    std::fs::write(path, text).map_err(with_context(format!("{} can't be written", path.display())))
 }
 
 /// Asks the store itself, past the gate. Returns the body of the answer.
-pub async fn ask_store(store: SocketAddr, method: &str, path: &str, body: &str) -> Result<String, Failed> {
-    let answer = Target::new(store, path, None).ask(method, body.as_bytes()).await;
-    let answer = answer.map_err(because(format!("the store does not answer to {method} {path}")))?;
-    let text = String::from_utf8_lossy(&answer.body).into_owned();
-    match answer.status {
+pub async fn request_store(
+    store: SocketAddr,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> Result<String, CliError> {
+    let response = HttpTarget::new(store, path, None)
+        .request(method, body.as_bytes())
+        .await;
+    let response = response.map_err(with_context(format!(
+        "the store does not answer to {method} {path}"
+    )))?;
+    let text = String::from_utf8_lossy(&response.body).into_owned();
+    match response.status {
         200 => Ok(text),
-        status => Err(Failed::now(format!(
+        status => Err(CliError::runtime(format!(
             "the store answers {status} to {method} {path}: {text}"
         ))),
     }
@@ -198,15 +210,15 @@ pub async fn ask_store(store: SocketAddr, method: &str, path: &str, body: &str) 
 
 #[cfg(test)]
 mod tests {
-    use super::{LEASE, Lock};
+    use super::{DemoLock, LEASE};
 
     #[tokio::test(start_paused = true)]
     async fn a_late_renewal_works_only_until_the_lock_is_taken_again() {
-        let mut lock = Lock::new();
-        let first = lock.take().await;
+        let mut lock = DemoLock::new();
+        let first = lock.acquire().await;
         tokio::time::sleep(2 * LEASE).await;
         assert!(lock.renew(first, LEASE));
-        lock.take().await;
+        lock.acquire().await;
         assert!(!lock.renew(first, LEASE));
     }
 }

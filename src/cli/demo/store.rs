@@ -15,14 +15,14 @@ use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpListener;
 
-use crate::base::Buf;
-use crate::cli::failed::Failed;
-use crate::cli::process::because;
-use crate::net::{Duplex, Stream};
+use crate::base::ByteBuf;
+use crate::cli::error::CliError;
+use crate::cli::process::with_context;
+use crate::net::{AsyncIoAdapter, NetStream};
 
 /// Serve a folder over HTTP (what `fencegate demo` runs as its store)
 #[derive(clap::Args, Debug)]
-pub struct StoreArgs {
+pub struct DemoStoreArgs {
     /// The folder; each folder in it is a bucket
     #[arg(long)]
     dir: PathBuf,
@@ -32,27 +32,27 @@ pub struct StoreArgs {
 }
 
 /// Prints `listening ADDRESS`, and serves until the process is ended.
-pub fn run(args: &StoreArgs) -> ExitCode {
+pub fn run(args: &DemoStoreArgs) -> ExitCode {
     super::block_on(serve(args))
 }
 
-async fn serve(args: &StoreArgs) -> Result<(), Failed> {
-    let folder =
-        fs::canonicalize(&args.dir).map_err(because(format!("{} can't be served", args.dir.display())))?;
-    let not_listening = || because(format!("the store can't listen on {}", args.bind));
+async fn serve(args: &DemoStoreArgs) -> Result<(), CliError> {
+    let folder = fs::canonicalize(&args.dir)
+        .map_err(with_context(format!("{} can't be served", args.dir.display())))?;
+    let not_listening = || with_context(format!("the store can't listen on {}", args.bind));
     let listener = TcpListener::bind(args.bind).await.map_err(not_listening())?;
     println!("listening {}", listener.local_addr().map_err(not_listening())?);
     // axum calls this only when the whole body has come.
-    let answer = move |method: Method, uri: Uri, body: Bytes| async move {
+    let handler = move |method: Method, uri: Uri, body: Bytes| async move {
         apply(&folder, &method, uri.path(), &body)
     };
     let store: Router = Router::new()
-        .fallback(answer)
+        .fallback(handler)
         .layer(DefaultBodyLimit::max(OBJECT_BYTES_MAX));
     // `axum::serve` would bring another server of HTTP/2 into the program.
     loop {
         let (socket, _) = listener.accept().await.map_err(not_listening())?;
-        let socket = TokioIo::new(Duplex::new(Stream::tcp(socket), Buf::default()));
+        let socket = TokioIo::new(AsyncIoAdapter::new(NetStream::tcp(socket), ByteBuf::default()));
         let serving = http1::Builder::new().serve_connection(socket, TowerToHyperService::new(store.clone()));
         tokio::spawn(async { drop(serving.await) });
     }

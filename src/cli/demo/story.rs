@@ -12,39 +12,39 @@ use rustix::process::Signal;
 use tokio::time::Instant;
 
 use super::output::{heading, step};
-use super::setup::{Booking, LEASE, Lock, Worker, ask_store};
+use super::setup::{Booking, DemoLock, LEASE, WorkerProcess, request_store};
 use super::worker::balance;
-use crate::cli::failed::Failed;
+use crate::cli::error::CliError;
 use crate::cli::process::signal;
 
 /// One act: the same two bookings, another way to lose one.
-pub struct Act {
+pub struct StoryAct {
     title: &'static str,
     bucket: &'static str,
     /// Whether A is stopped in the middle of its upload, or before its write.
     in_upload: bool,
 }
 
-pub const WITHOUT_GATE: [Act; 2] = [
-    Act {
+pub const WITHOUT_GATE: [StoryAct; 2] = [
+    StoryAct {
         title: "1. WITHOUT THE GATE: a write that comes late",
         bucket: "late-write",
         in_upload: false,
     },
-    Act {
+    StoryAct {
         title: "2. WITHOUT THE GATE: an upload that is already under way",
         bucket: "late-upload",
         in_upload: true,
     },
 ];
 
-pub const WITH_GATE: [Act; 2] = [
-    Act {
+pub const WITH_GATE: [StoryAct; 2] = [
+    StoryAct {
         title: "3. WITH THE GATE: a write that comes late",
         bucket: "fenced-write",
         in_upload: false,
     },
-    Act {
+    StoryAct {
         title: "4. WITH THE GATE: an upload that is already under way",
         bucket: "fenced-upload",
         in_upload: true,
@@ -56,7 +56,7 @@ const OPENING: i64 = 100;
 const A: Booking = ("A", 10);
 const B: Booking = ("B", -70);
 /// What the balance is when nothing is lost.
-const RIGHT: i64 = OPENING + A.1 + B.1;
+const CORRECT_BALANCE: i64 = OPENING + A.1 + B.1;
 /// Two old bookings that add up to nothing. Many of them make an upload of some 300 kB.
 const OLDER: &str = "older-booking +5\nits-reversal -5\n";
 const OLDER_PAIRS: usize = 9_000;
@@ -66,7 +66,7 @@ const AT_ONCE_MS: u128 = 1500;
 
 /// Plays the acts.
 pub struct Story {
-    pub lock: Lock,
+    pub lock: DemoLock,
     pub store: SocketAddr,
     /// The gate, as soon as it runs.
     pub gate: Option<SocketAddr>,
@@ -76,7 +76,7 @@ pub struct Story {
 
 impl Story {
     /// Plays one act: A is stopped past its lease, B books, and A goes on with its write.
-    pub async fn play(&mut self, act: &Act) -> Result<(), Failed> {
+    pub async fn play(&mut self, act: &StoryAct) -> Result<(), CliError> {
         heading(act.title);
         let path = self.open(act).await?;
         let mut a = self.start_worker(A, &path)?;
@@ -84,7 +84,7 @@ impl Story {
         step("A", "asks the lock service once more: \"yes, it is still yours\"");
         let mut half = String::new();
         if act.in_upload {
-            a.go_on("yes").await?;
+            a.resume("yes").await?;
             half = a.step("half").await?;
             let text = format!("writes the account back with token {old}: {half} are sent");
             step("A", &text);
@@ -93,38 +93,42 @@ impl Story {
         let lease_end = self.lock.ends;
 
         let new = self.book_undisturbed(act, &path).await?;
-        claim("B's token is higher than A's", new > old, &new)?;
+        ensure("B's token is higher than A's", new > old, &new)?;
         self.check_store(&path, "B's booking", &[B], &[A]).await?;
 
         // The line is in the pipe before A is resumed, so A goes on at once.
-        a.go_on("yes").await?;
+        a.resume("yes").await?;
         signal(&a.process, Signal::CONT)?;
         let text = "A is resumed (SIGCONT). To A no time has passed: it believes that it holds the lock.";
         step("--", text);
         if !act.in_upload {
             a.step("half").await?;
-            a.go_on("yes").await?;
+            a.resume("yes").await?;
         }
-        let answer = a.step("answer").await?;
+        let response = a.step("answer").await?;
         let (status, balance) = if self.gate.is_none() {
-            claim(
+            ensure(
                 "A's late write is answered with 200",
-                answer.ends_with(" 200"),
-                &answer,
+                response.ends_with(" 200"),
+                &response,
             )?;
             let late = format!(
                 "token {old}: answer 200, {} ms after its lease ended",
                 lease_end.elapsed().as_millis()
             );
-            (200, self.lose(act, &path, &late).await?)
+            (200, self.show_lost_update(act, &path, &late).await?)
         } else {
             let refusal = format!(" 412 stale-token {new}");
-            claim("A's late write is refused", answer.ends_with(&refusal), &answer)?;
-            let is_cut = answer.split(' ').next() == half.split(' ').next();
-            claim(
+            ensure(
+                "A's late write is refused",
+                response.ends_with(&refusal),
+                &response,
+            )?;
+            let is_cut = response.split(' ').next() == half.split(' ').next();
+            ensure(
                 "A is told before it sends the rest",
                 is_cut || !act.in_upload,
-                &answer,
+                &response,
             )?;
             let what = match act.in_upload {
                 true => format!("its upload was cut at {half}"),
@@ -136,44 +140,48 @@ impl Story {
             );
             (412, self.try_again(act, &path, a).await?)
         };
-        let verdict = if balance == RIGHT { "right" } else { "WRONG" };
+        let verdict = if balance == CORRECT_BALANCE {
+            "right"
+        } else {
+            "WRONG"
+        };
         let ending = format!("late write answered {status}; balance {balance}: {verdict}");
         self.endings.push((act.title, ending));
         Ok(())
     }
 
     /// Puts an account into the store, in a bucket of its own. Returns its path.
-    async fn open(&self, act: &Act) -> Result<String, Failed> {
+    async fn open(&self, act: &StoryAct) -> Result<String, CliError> {
         let account = match act.in_upload {
             true => format!("opening {OPENING:+}\n{}", OLDER.repeat(OLDER_PAIRS)),
             false => format!("opening {OPENING:+}\n"),
         };
         let path = format!("/{}/account", act.bucket);
-        ask_store(self.store, "PUT", &format!("/{}", act.bucket), "").await?;
-        ask_store(self.store, "PUT", &path, &account).await?;
+        request_store(self.store, "PUT", &format!("/{}", act.bucket), "").await?;
+        request_store(self.store, "PUT", &path, &account).await?;
         let text = format!("holds {path}: {} bytes, balance {OPENING}", account.len());
         step("store", &text);
         Ok(path)
     }
 
-    fn start_worker(&self, booking: Booking, path: &str) -> Result<Worker, Failed> {
-        Worker::start(booking, self.gate.unwrap_or(self.store), path)
+    fn start_worker(&self, booking: Booking, path: &str) -> Result<WorkerProcess, CliError> {
+        WorkerProcess::start(booking, self.gate.unwrap_or(self.store), path)
     }
 
     /// What each worker begins with, up to its last question to the lock service, which waits for its answer.
     /// Returns the token.
-    async fn lock_and_read(&mut self, worker: &mut Worker, expected: i64) -> Result<u64, Failed> {
+    async fn lock_and_read(&mut self, worker: &mut WorkerProcess, expected: i64) -> Result<u64, CliError> {
         worker.step("lock").await?;
         let asked = Instant::now();
-        let token = self.lock.take().await;
+        let token = self.lock.acquire().await;
         let how = match asked.elapsed().as_millis() {
             0..100 => "takes the lock".to_owned(),
             waited_ms => format!("waits {waited_ms} ms for the lock and gets it"),
         };
         step(worker.booking.0, &format!("{how}: token {token}"));
-        worker.go_on(&token.to_string()).await?;
+        worker.resume(&token.to_string()).await?;
         let balance = worker.step("read").await?;
-        claim(
+        ensure(
             "the worker reads what the store holds",
             balance == expected.to_string(),
             &balance,
@@ -183,15 +191,15 @@ impl Story {
             worker.booking.1
         );
         step(worker.booking.0, &text);
-        worker.go_on("yes").await?;
+        worker.resume("yes").await?;
         worker.step("renew").await?;
         let is_held = self.lock.renew(token, LEASE);
-        claim("the worker still has the lock before it writes", is_held, &token)?;
+        ensure("the worker still has the lock before it writes", is_held, &token)?;
         Ok(token)
     }
 
     /// B does its whole work while A stands still. Returns its token.
-    async fn book_undisturbed(&mut self, act: &Act, path: &str) -> Result<u64, Failed> {
+    async fn book_undisturbed(&mut self, act: &StoryAct, path: &str) -> Result<u64, CliError> {
         let mut b = self.start_worker(B, path)?;
         let token = self.lock_and_read(&mut b, OPENING).await?;
         let begin = Instant::now();
@@ -204,29 +212,29 @@ impl Story {
         };
         let text = format!("writes it with token {token}: answer 200 after {took_ms} ms{meanwhile}");
         step("B", &text);
-        claim("B doesn't have to wait for A", took_ms < AT_ONCE_MS, &took_ms)?;
+        ensure("B doesn't have to wait for A", took_ms < AT_ONCE_MS, &took_ms)?;
         Ok(token)
     }
 
     /// The worker writes, and gives the lock back.
-    async fn write(&mut self, worker: &mut Worker, token: u64) -> Result<(), Failed> {
-        worker.go_on("yes").await?;
+    async fn write(&mut self, worker: &mut WorkerProcess, token: u64) -> Result<(), CliError> {
+        worker.resume("yes").await?;
         worker.step("half").await?;
-        worker.go_on("yes").await?;
-        let answer = worker.step("answer").await?;
-        claim(
+        worker.resume("yes").await?;
+        let response = worker.step("answer").await?;
+        ensure(
             "the worker's write is answered with 200",
-            answer.ends_with(" 200"),
-            &answer,
+            response.ends_with(" 200"),
+            &response,
         )?;
-        worker.go_on("yes").await?;
+        worker.resume("yes").await?;
         worker.step("release").await?;
         self.lock.renew(token, Duration::ZERO);
-        worker.go_on("yes").await
+        worker.resume("yes").await
     }
 
     /// Without the gate: A's write was taken, and B's booking is gone. Returns the balance.
-    async fn lose(&self, act: &Act, path: &str, late: &str) -> Result<i64, Failed> {
+    async fn show_lost_update(&self, act: &StoryAct, path: &str, late: &str) -> Result<i64, CliError> {
         let what = match act.in_upload {
             true => "sends the rest of its upload",
             false => "writes the account it had read, with its booking",
@@ -236,7 +244,7 @@ impl Story {
             .check_store(path, "A's booking and not B's", &[A], &[B])
             .await?;
         let text = format!(
-            "CORRUPT: B was told 200, and its booking of {} is gone. The balance is {balance}, and {RIGHT} is right. To the store \
+            "CORRUPT: B was told 200, and its booking of {} is gone. The balance is {balance}, and {CORRECT_BALANCE} is right. To the store \
              each write was fine: it replaces the whole object with the last one.",
             B.1
         );
@@ -246,7 +254,7 @@ impl Story {
 
     /// With the gate: the store is as B left it. A starts again, with a new token and a new read. Returns the
     /// balance.
-    async fn try_again(&mut self, act: &Act, path: &str, mut a: Worker) -> Result<i64, Failed> {
+    async fn try_again(&mut self, act: &StoryAct, path: &str, mut a: WorkerProcess) -> Result<i64, CliError> {
         self.check_store(path, "still B's booking, untouched", &[B], &[A])
             .await?;
         let how = match act.in_upload {
@@ -260,7 +268,7 @@ impl Story {
             "A",
             "now knows that it lost the lock, drops its work and starts again",
         );
-        a.go_on("yes").await?;
+        a.resume("yes").await?;
         let token = self.lock_and_read(&mut a, OPENING + B.1).await?;
         self.write(&mut a, token).await?;
         step("A", &format!("writes it with token {token}: answer 200"));
@@ -277,20 +285,20 @@ impl Story {
         what: &str,
         there: &[Booking],
         missing: &[Booking],
-    ) -> Result<i64, Failed> {
-        let account = ask_store(self.store, "GET", path, "").await?;
+    ) -> Result<i64, CliError> {
+        let account = request_store(self.store, "GET", path, "").await?;
         let has = |(name, amount): &Booking| account.contains(&format!("\n{name} {amount:+}\n"));
         let expected = OPENING + there.iter().map(|(_, amount)| amount).sum::<i64>();
         let found = balance(&account);
         let is_so = there.iter().all(has) && !missing.iter().any(has) && found == Some(expected);
-        claim(&format!("the store holds {what}"), is_so, &found)?;
+        ensure(&format!("the store holds {what}"), is_so, &found)?;
         step("store", &format!("holds {what}; balance {expected}"));
         Ok(expected)
     }
 }
 
 /// Stops A where it stands.
-fn stop(a: &Worker, act: &Act) -> Result<(), Failed> {
+fn stop(a: &WorkerProcess, act: &StoryAct) -> Result<(), CliError> {
     signal(&a.process, Signal::STOP)?;
     let place = match act.in_upload {
         true => "in the middle of its upload",
@@ -307,11 +315,11 @@ fn stop(a: &Worker, act: &Act) -> Result<(), Failed> {
 }
 
 /// Fails where something is not as it is told.
-pub fn claim(claim: &str, holds: bool, found: &dyn Debug) -> Result<(), Failed> {
+pub fn ensure(expectation: &str, holds: bool, found: &dyn Debug) -> Result<(), CliError> {
     match holds {
         true => Ok(()),
-        false => Err(Failed::now(format!(
-            "a check of the demo failed: {claim}\n  found: {found:?}"
+        false => Err(CliError::runtime(format!(
+            "a check of the demo failed: {expectation}\n  found: {found:?}"
         ))),
     }
 }

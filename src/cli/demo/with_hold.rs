@@ -8,12 +8,12 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
-use super::http::Target;
+use super::http::HttpTarget;
 use super::output::{explain, heading, print, step};
-use super::setup::{ask_store, free_ports, write_file};
-use super::story::claim;
-use crate::cli::failed::Failed;
-use crate::cli::process::{because, signal, start_logged, this_program, wait_for};
+use super::setup::{free_ports, request_store, write_file};
+use super::story::ensure;
+use crate::cli::error::CliError;
+use crate::cli::process::{signal, start_logged, this_program, wait_for, with_context};
 
 const REPORT: &str = "/nightly/report";
 
@@ -24,7 +24,7 @@ echo "report of $1" | curl -sSf -T - "$STORE/nightly/report"
 "#;
 
 /// Plays it, or says what is missing.
-pub async fn play(folder: &Path, store: SocketAddr, gate: SocketAddr) -> Result<(), Failed> {
+pub async fn play(folder: &Path, store: SocketAddr, gate: SocketAddr) -> Result<(), CliError> {
     heading("The same with a real lock, and with a script that knows nothing of tokens");
     let path = std::env::var_os("PATH").unwrap_or_default();
     let is_missing = |name: &&str| !std::env::split_paths(&path).any(|folder| folder.join(name).is_file());
@@ -37,7 +37,7 @@ pub async fn play(folder: &Path, store: SocketAddr, gate: SocketAddr) -> Result<
         return Ok(());
     }
     let (_etcd, clients) = start_etcd(folder).await?;
-    ask_store(store, "PUT", "/nightly", "").await?;
+    request_store(store, "PUT", "/nightly", "").await?;
     write_file(&folder.join("nightly.sh"), SCRIPT)?;
     explain("The lock is in etcd, and a nightly job is this script:");
     SCRIPT
@@ -47,18 +47,18 @@ pub async fn play(folder: &Path, store: SocketAddr, gate: SocketAddr) -> Result<
     explain("It runs twice, as on two machines:");
     print("      fencegate hold --lock etcd://…/nightly --via STORE=… -- ./nightly.sh A");
 
-    let mut old = Job::start(folder, gate, clients, "A").await?;
-    let number = old.number;
+    let mut old = DemoJob::start(folder, gate, clients, "A").await?;
+    let number = old.token;
     step(
         "A",
         &format!("has the lock, its token is {number}, and works on its report"),
     );
     old.signal(Signal::STOP)?;
     step("--", "A's machine freezes: the lock's lease runs out.");
-    let mut new = Job::start(folder, gate, clients, "B").await?;
+    let mut new = DemoJob::start(folder, gate, clients, "B").await?;
     step(
         "B",
-        &format!("gets the lock with token {}, and writes its report", new.number),
+        &format!("gets the lock with token {}, and writes its report", new.token),
     );
     write_file(&folder.join("B.end"), "")?;
     new.ends_with(0).await?;
@@ -71,32 +71,37 @@ pub async fn play(folder: &Path, store: SocketAddr, gate: SocketAddr) -> Result<
         "A",
         "`fencegate hold` sees that the lock is lost, and ends the script: exit code 76",
     );
-    let late = Target::new(gate, REPORT, Some(number));
-    let answer = late.ask("PUT", b"report of A").await;
-    let status = answer.map_err(because("the gate does not answer"))?.status;
-    claim("a write with A's token is refused", status == 412, &status)?;
+    let late = HttpTarget::new(gate, REPORT, Some(number));
+    let response = late.request("PUT", b"report of A").await;
+    let status = response.map_err(with_context("the gate does not answer"))?.status;
+    ensure("a write with A's token is refused", status == 412, &status)?;
     let text = format!("and a write with token {number} that is sent to the gate all the same: {status}");
     step("A", &text);
-    let stored = ask_store(store, "GET", REPORT, "").await?;
-    claim("the store has B's report", stored == "report of B\n", &stored)?;
+    let stored = request_store(store, "GET", REPORT, "").await?;
+    ensure("the store has B's report", stored == "report of B\n", &stored)?;
     step("store", &format!("{REPORT}: {}", stored.trim()));
     step("ok", "B's report stands.");
     Ok(())
 }
 
 /// A script that runs under `fencegate hold`.
-struct Job {
+struct DemoJob {
     hold: Child,
     log: PathBuf,
     /// The lock's number.
-    number: u64,
+    token: u64,
     /// The script's process, which leads its group.
     script: Pid,
 }
 
-impl Job {
+impl DemoJob {
     /// Starts it, and returns when it has the lock.
-    async fn start(folder: &Path, gate: SocketAddr, etcd: SocketAddr, name: &str) -> Result<Job, Failed> {
+    async fn start(
+        folder: &Path,
+        gate: SocketAddr,
+        etcd: SocketAddr,
+        name: &str,
+    ) -> Result<DemoJob, CliError> {
         let log = folder.join(format!("{name}.log"));
         let mut command = this_program()?;
         command
@@ -113,28 +118,28 @@ impl Job {
             Some((number.parse().ok()?, Pid::from_raw(script.parse().ok()?)?))
         };
         let (number, script) = wait_for("the job", &mut hold, &log, numbers).await?;
-        Ok(Job {
+        Ok(DemoJob {
             hold,
             log,
-            number,
+            token: number,
             script,
         })
     }
 
     /// Stops all of it where it stands, or lets it go on.
-    fn signal(&self, number: Signal) -> Result<(), Failed> {
+    fn signal(&self, number: Signal) -> Result<(), CliError> {
         signal(&self.hold, number)?;
         // The group is the script's for as long as `hold` has not waited for it.
         let _may_have_ended = kill_process_group(self.script, number);
         Ok(())
     }
 
-    async fn ends_with(&mut self, code: i32) -> Result<(), Failed> {
-        let ended = tokio::time::timeout(super::process::PATIENCE, self.hold.wait()).await;
+    async fn ends_with(&mut self, code: i32) -> Result<(), CliError> {
+        let ended = tokio::time::timeout(super::process::TIMEOUT, self.hold.wait()).await;
         let status = ended.ok().and_then(Result::ok);
         let log = std::fs::read_to_string(&self.log).unwrap_or_default();
         let is_so = status.and_then(|status| status.code()) == Some(code);
-        claim(
+        ensure(
             &format!("the job ends with exit code {code}"),
             is_so,
             &(status, log),
@@ -142,7 +147,7 @@ impl Job {
     }
 }
 
-async fn start_etcd(folder: &Path) -> Result<(Child, SocketAddr), Failed> {
+async fn start_etcd(folder: &Path) -> Result<(Child, SocketAddr), CliError> {
     let (clients, peers) = free_ports()?;
     let mut command = Command::new("etcd");
     command

@@ -14,12 +14,12 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
-use super::http::{Answer, Target, read_answer};
-use crate::cli::process::because;
+use super::http::{DemoResponse, HttpTarget, read_response};
+use crate::cli::process::with_context;
 
 /// Book one amount under the lock (what `fencegate demo` runs as its workers)
 #[derive(clap::Args, Debug)]
-pub struct WorkerArgs {
+pub struct DemoWorkerArgs {
     /// Whose booking it is
     name: String,
     /// The amount to book
@@ -32,20 +32,20 @@ pub struct WorkerArgs {
 }
 
 /// Does one booking.
-pub fn run(args: &WorkerArgs) -> ExitCode {
+pub fn run(args: &DemoWorkerArgs) -> ExitCode {
     let booking = async {
         book(args)
             .await
-            .map_err(because(format!("worker {} failed", args.name)))
+            .map_err(with_context(format!("worker {} failed", args.name)))
     };
     super::block_on(booking)
 }
 
-async fn book(args: &WorkerArgs) -> io::Result<()> {
+async fn book(args: &DemoWorkerArgs) -> io::Result<()> {
     loop {
         let token = report("lock")?.parse().map_err(io::Error::other)?;
-        let account = Target::new(args.server, &args.path, Some(token));
-        let read = account.ask("GET", b"").await?;
+        let account = HttpTarget::new(args.server, &args.path, Some(token));
+        let read = account.request("GET", b"").await?;
         let mut text = String::from_utf8(read.body).map_err(io::Error::other)?;
         let balance = balance(&text).filter(|_| read.status == 200);
         let balance =
@@ -53,9 +53,9 @@ async fn book(args: &WorkerArgs) -> io::Result<()> {
         report(&format!("read {balance}"))?;
         text.push_str(&format!("{} {:+}\n", args.name, args.amount));
         report("renew")?;
-        let (sent, answer) = write(account, text.as_bytes()).await?;
-        let (status, reason) = (answer.status, answer.field("Fencegate-Reason"));
-        let highest = answer.field("Fencing-Token-Highest");
+        let (sent, response) = write(account, text.as_bytes()).await?;
+        let (status, reason) = (response.status, response.field("Fencegate-Reason"));
+        let highest = response.field("Fencing-Token-Highest");
         report(format!("answer {sent} {status} {reason} {highest}").trim_end())?;
         if status == 200 {
             return report("release").map(drop);
@@ -66,17 +66,17 @@ async fn book(args: &WorkerArgs) -> io::Result<()> {
 }
 
 /// Writes the object in two halves. Returns how many bytes were sent, and the answer.
-async fn write(object: Target<'_>, body: &[u8]) -> io::Result<(usize, Answer)> {
+async fn write(object: HttpTarget<'_>, body: &[u8]) -> io::Result<(usize, DemoResponse)> {
     let mut stream = object.begin("PUT", body.len()).await?;
     let (first, rest) = body.split_at(body.len() / 2);
     stream.write_all(first).await?;
     report(&format!("half {} of {} bytes", first.len(), body.len()))?;
     // As good clients do, it doesn't send the rest if an answer is there already.
     if timeout(Duration::from_millis(1), stream.readable()).await.is_ok() {
-        return Ok((first.len(), read_answer(stream).await?));
+        return Ok((first.len(), read_response(stream).await?));
     }
     stream.write_all(rest).await?;
-    Ok((body.len(), read_answer(stream).await?))
+    Ok((body.len(), read_response(stream).await?))
 }
 
 /// Tells the demo a step, and waits for its line.

@@ -7,14 +7,14 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::base::{Token, TokenFormat};
-use crate::cli::admin_client::not_a_gate;
-use crate::cli::failed::Failed;
-use crate::cli::text::plain;
+use crate::cli::admin_client::not_a_gate_error;
+use crate::cli::error::CliError;
+use crate::cli::text::escape_controls;
 use crate::config::some_duration;
 
 /// The arguments of a raise and of a reset.
 #[derive(clap::Args)]
-pub(super) struct Change {
+pub(super) struct MarkChangeArgs {
     /// The resource.
     pub(super) name: String,
     /// The new mark, in the format of the resource's tokens.
@@ -34,23 +34,23 @@ pub(super) struct Change {
     pub(super) yes: bool,
 }
 
-impl Change {
+impl MarkChangeArgs {
     /// The change as `NAME: OLD -> NEW (FORMAT)`, and how much higher the new mark is. `fence` is null if the
     /// resource was never seen.
-    pub(super) fn preview(&self, fence: &Value) -> Result<(String, u64), Failed> {
-        let name = plain(&self.name);
+    pub(super) fn preview(&self, fence: &Value) -> Result<(String, u64), CliError> {
+        let name = escape_controls(&self.name);
         let old = highest(fence)?;
         if old.is_none() && !self.new {
-            return Err(Failed::wrong(format!(
+            return Err(CliError::usage(format!(
                 "{name}: no token was ever seen for this name, and nothing was changed; check the spelling, or add --new"
             )));
         }
         let Some(format) = self.format.or(old.map(|(format, _)| format)) else {
-            return Ok((format!("{name}: (none) -> {}", plain(&self.token)), 0));
+            return Ok((format!("{name}: (none) -> {}", escape_controls(&self.token)), 0));
         };
         let token = format.parse(self.token.as_bytes()).map_err(|_| {
             let format = format.as_str();
-            Failed::wrong(format!(
+            CliError::usage(format!(
                 "malformed-token: {:?} is not a token of the format {format}",
                 self.token
             ))
@@ -76,17 +76,17 @@ impl Change {
              Requests that wait: {waiting}. They are compared with the new mark.\n\
              After the reset, all tokens from {} on are accepted, and a higher one raises the mark again. So first stop \
              every client that should not write.",
-            plain(&self.token)
+            escape_controls(&self.token)
         )
     }
 
     /// Succeeds with `--yes`, or if a person at the terminal agrees.
-    pub(super) fn confirm(&self) -> Result<(), Failed> {
+    pub(super) fn confirm(&self) -> Result<(), CliError> {
         if self.yes { Ok(()) } else { confirm() }
     }
 
     /// The body of the request to the gate.
-    pub(super) fn order(&self) -> Value {
+    pub(super) fn request_body(&self) -> Value {
         json!({
             "resource": self.name,
             "token": self.token,
@@ -97,30 +97,30 @@ impl Change {
 }
 
 /// Succeeds if a person at the terminal agrees.
-pub(super) fn confirm() -> Result<(), Failed> {
+pub(super) fn confirm() -> Result<(), CliError> {
     let input = std::io::stdin();
     let mut answer = String::new();
     if input.is_terminal() {
         eprint!("Do it? Type yes: ");
         let read = input.read_line(&mut answer);
-        read.map_err(|error| Failed::now(format!("the terminal can't be read: {error}")))?;
+        read.map_err(|error| CliError::runtime(format!("the terminal can't be read: {error}")))?;
     }
     match answer.trim() {
         "yes" => Ok(()),
-        _ => Err(Failed::wrong(
+        _ => Err(CliError::usage(
             "nothing was changed; add --yes to confirm the change",
         )),
     }
 }
 
 /// The highest token of a fence, and its format. `None` if no token was ever seen.
-fn highest(fence: &Value) -> Result<Option<(TokenFormat, Token)>, Failed> {
+fn highest(fence: &Value) -> Result<Option<(TokenFormat, Token)>, CliError> {
     let Some(token) = fence["highest"].as_str() else {
         return Ok(None);
     };
     let format = fence["format"].as_str().and_then(TokenFormat::named);
     let read = format.and_then(|format| Some((format, format.parse(token.as_bytes()).ok()?)));
-    read.map(Some).ok_or_else(not_a_gate)
+    read.map(Some).ok_or_else(not_a_gate_error)
 }
 
 /// How much higher the new token is. A pair can make a large step with either of its halves, so the larger

@@ -3,14 +3,14 @@
 use serde_json::{Value, json};
 
 use super::change::{confirm, format_named};
-use super::{Session, TIME_LIMIT, array};
+use super::{AdminSession, TIME_LIMIT, array};
 use crate::base::TokenFormat;
-use crate::cli::failed::Failed;
-use crate::cli::text::{cell, plain, table};
+use crate::cli::error::CliError;
+use crate::cli::text::{cell, escape_controls, table};
 
 /// The arguments of `fencegate fences reset-floor`.
 #[derive(clap::Args)]
-pub(super) struct Reset {
+pub(super) struct ResetFloorArgs {
     /// The floor's pattern, as `fences floors` shows it. Put it in quotes.
     pattern: String,
     /// The new floor.
@@ -26,24 +26,27 @@ pub(super) struct Reset {
     yes: bool,
 }
 
-pub(super) fn list(session: &Session) -> Result<(), Failed> {
-    let reply = session.get(FLOORS)?;
-    session.print(&reply, table(&COLUMNS, array(&reply, "floors")?))
+pub(super) fn list(session: &AdminSession) -> Result<(), CliError> {
+    let response = session.get(FLOORS)?;
+    session.print(&response, table(&COLUMNS, array(&response, "floors")?))
 }
 
-pub(super) fn reset(order: &Reset, session: &Session) -> Result<(), Failed> {
-    let format = order.format.map(TokenFormat::as_str);
-    let (pattern, token) = (plain(&order.pattern), plain(&order.token));
+pub(super) fn reset(arguments: &ResetFloorArgs, session: &AdminSession) -> Result<(), CliError> {
+    let format = arguments.format.map(TokenFormat::as_str);
+    let (pattern, token) = (
+        escape_controls(&arguments.pattern),
+        escape_controls(&arguments.token),
+    );
     let is_named = |floor: &&Value| {
-        floor["pattern"] == *order.pattern && format.is_none_or(|format| floor["format"] == format)
+        floor["pattern"] == *arguments.pattern && format.is_none_or(|format| floor["format"] == format)
     };
     let floors = session.get(FLOORS)?;
     let Some(floor) = array(&floors, "floors")?.iter().find(is_named) else {
-        return Err(Failed::wrong(format!(
+        return Err(CliError::usage(format!(
             "{pattern}: there is no such floor, and nothing was changed; `fencegate fences floors` lists them"
         )));
     };
-    if !order.yes {
+    if !arguments.yes {
         eprintln!(
             "{pattern}: {} -> {token}\nAfter the reset, each of these resources that has no mark accepts all tokens from {token} on, \
              also those that were stale before its mark was forgotten. So first stop every client that should not write.",
@@ -51,12 +54,11 @@ pub(super) fn reset(order: &Reset, session: &Session) -> Result<(), Failed> {
         );
         confirm()?;
     }
-    let body =
-        json!({ "pattern": order.pattern, "token": order.token, "format": format, "reason": order.reason });
+    let body = json!({ "pattern": arguments.pattern, "token": arguments.token, "format": format, "reason": arguments.reason });
     let path = format!("{FLOORS}/reset");
-    let reply = session.client.post(&path, body, TIME_LIMIT)?;
-    let [before, after, format] = ["before", "after", "format"].map(|member| cell(&reply.value[member]));
-    session.print(&reply, format!("{pattern}: {before} -> {after} ({format})"))
+    let response = session.client.post(&path, body, TIME_LIMIT)?;
+    let [before, after, format] = ["before", "after", "format"].map(|member| cell(&response.value[member]));
+    session.print(&response, format!("{pattern}: {before} -> {after} ({format})"))
 }
 
 const FLOORS: &str = "/api/v1/floors";

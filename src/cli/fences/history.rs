@@ -1,8 +1,8 @@
 //! `fencegate fences history`: tells from log files who had a resource, and when. It needs no running gate.
 
 mod event;
+mod legacy;
 mod line;
-mod older;
 mod timeline;
 
 use std::fs::File;
@@ -13,54 +13,54 @@ use chrono::{DateTime, Local, NaiveDateTime};
 use flate2::bufread::MultiGzDecoder;
 use serde_json::{Value, json};
 
-use self::event::{Event, Kind};
-use self::line::{Line, Time, Unread, shown};
-use self::older::Older;
+use self::event::{HistoryEvent, HistoryEventKind};
+use self::legacy::LegacyTranslator;
+use self::line::{LogLineError, LogTime, ParsedLogLine, format_time};
 use self::timeline::Timeline;
-use crate::cli::failed::{Failed, print};
-use crate::cli::text::{plain, table};
-use crate::observe::Progress;
+use crate::cli::error::{CliError, print};
+use crate::cli::text::{escape_controls, table};
+use crate::observe::ProgressLine;
 use crate::observe::log::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::observe::statement::READ_ADVICE;
 
 /// The arguments of `fencegate fences history`.
 #[derive(clap::Args)]
-pub(super) struct Arguments {
+pub(super) struct HistoryArgs {
     /// The resource.
     resource: String,
     /// The log files of all instances, in any order: text or JSON, plain or gzip. `-` is standard input.
     #[arg(long, value_name = "FILE", required = true, num_args = 1..)]
     log: Vec<PathBuf>,
     /// Say who had the resource at this time: '2026-03-17 14:00' in local time, or 2026-03-17T14:00:00Z.
-    #[arg(long, value_name = "TIME", value_parser = time)]
-    at: Option<Time>,
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    at: Option<LogTime>,
 }
 
 /// Prints the history, or the part around one time.
-pub(super) fn run(arguments: &Arguments, as_json: bool) -> Result<(), Failed> {
-    let Arguments { resource, log, at } = arguments;
+pub(super) fn run(arguments: &HistoryArgs, as_json: bool) -> Result<(), CliError> {
+    let HistoryArgs { resource, log, at } = arguments;
     if resource.len() >= VALUE_BYTES_MAX {
-        return Err(Failed::wrong(format!(
+        return Err(CliError::usage(format!(
             "the log cuts names at {VALUE_BYTES_MAX} bytes, so it can't tell this resource from others"
         )));
     }
-    let logs = log.iter().map(|path| LogFile::read(path, resource));
+    let logs = log.iter().map(|path| ParsedLogFile::read(path, resource));
     let mut logs = logs.collect::<Result<Vec<_>, _>>()?;
     logs.sort_by_key(|log| log.span);
     let end = logs.iter().filter_map(|log| log.span).map(|(_, to)| to).max();
-    let end = end.ok_or_else(|| Failed::now("the log is empty; name its rotated files too"))?;
-    let files: Vec<Value> = logs.iter().map(LogFile::json).collect();
+    let end = end.ok_or_else(|| CliError::runtime("the log is empty; name its rotated files too"))?;
+    let files: Vec<Value> = logs.iter().map(ParsedLogFile::json).collect();
     let timeline = Timeline::new(logs.into_iter().flat_map(|log| log.events).collect(), end);
     let events = timeline.around(*at);
     let advice = events
         .iter()
-        .any(Event::is_shut_out_by_read)
+        .any(HistoryEvent::is_shut_out_by_read)
         .then_some(READ_ADVICE);
-    let events: Vec<Value> = events.iter().map(Event::json).collect();
-    let answer = timeline.answer(at.unwrap_or(end));
+    let events: Vec<Value> = events.iter().map(HistoryEvent::json).collect();
+    let holder = timeline.holder_at(at.unwrap_or(end));
     if as_json {
         let all = json!({
-            "resource": resource, "files": files, "events": events, "advice": advice, "answer": answer,
+            "resource": resource, "files": files, "events": events, "advice": advice, "answer": holder,
         });
         return print(&all.to_string());
     }
@@ -71,36 +71,36 @@ pub(super) fn run(arguments: &Arguments, as_json: bool) -> Result<(), Failed> {
         "{}\n\n{}\n\n{advice}{} at {}: {}",
         table(&["file", "from", "to", "skipped_lines"], &files),
         table(&["time", "event", "token", "by", "detail"], &events),
-        plain(resource),
-        answer.at,
-        plain(&answer.text)
+        escape_controls(resource),
+        holder.at,
+        escape_controls(&holder.text)
     ))
 }
 
 /// What one file says about the resource.
 #[derive(Default)]
-struct LogFile {
+struct ParsedLogFile {
     name: String,
-    events: Vec<Event>,
+    events: Vec<HistoryEvent>,
     /// The earliest and the latest time of all its lines.
-    span: Option<(Time, Time)>,
+    span: Option<(LogTime, LogTime)>,
     /// Lines that are damaged, or that fencegate did not write.
     skipped: u64,
-    older: Older,
+    translator: LegacyTranslator,
 }
 
-impl LogFile {
-    fn read(path: &Path, resource: &str) -> Result<LogFile, Failed> {
+impl ParsedLogFile {
+    fn read(path: &Path, resource: &str) -> Result<ParsedLogFile, CliError> {
         let name = path.display();
-        let mut log = LogFile {
+        let mut log = ParsedLogFile {
             name: name.to_string(),
-            ..LogFile::default()
+            ..ParsedLogFile::default()
         };
         match (log.read_lines(path, resource), log.span) {
-            (Err(error), None) => return Err(Failed::now(format!("{name} can't be read: {error}"))),
-            (Err(error), Some(_)) => log.gap(format!("the rest of {name} can't be read: {error}")),
+            (Err(error), None) => return Err(CliError::runtime(format!("{name} can't be read: {error}"))),
+            (Err(error), Some(_)) => log.record_gap(format!("the rest of {name} can't be read: {error}")),
             (Ok(()), None) if log.skipped > 0 => {
-                return Err(Failed::now(format!(
+                return Err(CliError::runtime(format!(
                     "{name} has no line of fencegate's log; unpack other formats than gzip first, and read a journal with `journalctl -o cat`"
                 )));
             }
@@ -110,7 +110,7 @@ impl LogFile {
     }
 
     fn read_lines(&mut self, path: &Path, resource: &str) -> io::Result<()> {
-        let progress = Progress::start("reading log lines", None);
+        let progress = ProgressLine::start("reading log lines", None);
         let (mut input, mut bytes) = (open(path)?, Vec::new());
         let mut number = 0;
         while input
@@ -132,33 +132,38 @@ impl LogFile {
     }
 
     fn add(&mut self, text: &str, number: u64, resource: &str) {
-        let event = Line::parse(text).and_then(|mut line| {
+        let event = ParsedLogLine::parse(text).and_then(|mut line| {
             let (from, to) = self.span.unwrap_or((line.time, line.time));
             self.span = Some((from.min(line.time), to.max(line.time)));
-            if self.older.translate(&mut line) {
-                self.events
-                    .push(Event::new(line.time, Kind::Gap, NO_RAISES.to_owned()));
+            if self.translator.translate(&mut line) {
+                self.events.push(HistoryEvent::new(
+                    line.time,
+                    HistoryEventKind::Gap,
+                    NO_RAISES.to_owned(),
+                ));
             }
-            Event::of(&line, resource)
+            HistoryEvent::of(&line, resource)
         });
         self.skipped += u64::from(event.is_err());
         match event {
             Ok(event) => self.events.extend(event),
-            Err(Unread::Foreign) => {}
-            Err(Unread::Damaged) => self.gap(format!("{}:{number} is damaged", self.name)),
-            Err(Unread::Suppressed) => self.gap("the journal has dropped lines".to_owned()),
+            Err(LogLineError::Foreign) => {}
+            Err(LogLineError::Damaged) => self.record_gap(format!("{}:{number} is damaged", self.name)),
+            Err(LogLineError::Suppressed) => self.record_gap("the journal has dropped lines".to_owned()),
         }
     }
 
     /// Notes a gap after the lines that were read so far.
-    fn gap(&mut self, why: String) {
-        self.events
-            .extend(self.span.map(|(_, to)| Event::new(to, Kind::Gap, why)));
+    fn record_gap(&mut self, why: String) {
+        self.events.extend(
+            self.span
+                .map(|(_, to)| HistoryEvent::new(to, HistoryEventKind::Gap, why)),
+        );
     }
 
     fn json(&self) -> Value {
         let (from, to) = self.span.unzip();
-        json!({ "file": self.name, "from": from.map(shown), "to": to.map(shown), "skipped_lines": self.skipped })
+        json!({ "file": self.name, "from": from.map(format_time), "to": to.map(format_time), "skipped_lines": self.skipped })
     }
 }
 
@@ -174,7 +179,7 @@ fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
     Ok(input)
 }
 
-fn time(text: &str) -> Result<Time, &'static str> {
+fn parse_time(text: &str) -> Result<LogTime, &'static str> {
     let text = text.replacen('T', " ", 1);
     for format in ["%F %T%.f", "%F %R"] {
         if let Ok(time) = DateTime::parse_from_str(&text, &format!("{format} %#z")) {

@@ -1,15 +1,15 @@
 //! `fencegate fences list`. It prints each page before it asks for the next one, so its memory doesn't grow
 //! with the number of marks (`benches/peers/run list`).
 
-use super::{FENCES, Session, array};
+use super::{AdminSession, FENCES, array};
 use crate::base::percent::encoded;
-use crate::cli::admin_client::Reply;
-use crate::cli::failed::{Failed, print_part};
-use crate::cli::text::{Table, cell, plain};
+use crate::cli::admin_client::AdminResponse;
+use crate::cli::error::{CliError, print_part};
+use crate::cli::text::{TextTable, cell, escape_controls};
 
 /// The arguments of `fencegate fences list`.
 #[derive(clap::Args)]
-pub(super) struct Arguments {
+pub(super) struct ListArgs {
     /// Only names that start with this.
     #[arg(long, default_value = "")]
     prefix: String,
@@ -25,8 +25,8 @@ pub(super) struct Arguments {
 }
 
 /// Prints the first page, or all pages: as one table, or as a line of JSON for each page.
-pub(super) fn run(arguments: &Arguments, session: &Session) -> Result<(), Failed> {
-    let mut table = Table::new(&COLUMNS);
+pub(super) fn run(arguments: &ListArgs, session: &AdminSession) -> Result<(), CliError> {
+    let mut table = TextTable::new(&COLUMNS);
     let mut page = arguments.page(session, arguments.after.as_deref())?;
     loop {
         let fences = array(&page, "fences")?;
@@ -41,24 +41,27 @@ pub(super) fn run(arguments: &Arguments, session: &Session) -> Result<(), Failed
         }
         for fence in fences.iter().filter(|_| !session.json) {
             if let Some(why) = fence["waits_for"].as_str() {
-                eprintln!("{} waits: {}", cell(&fence["resource"]), plain(why));
+                eprintln!("{} waits: {}", cell(&fence["resource"]), escape_controls(why));
             }
         }
         let Some(last) = page.value["next"].as_str().map(String::from) else {
             return Ok(());
         };
         if !arguments.all {
-            eprintln!("there are more after {}; --all lists all of them", plain(&last));
+            eprintln!(
+                "there are more after {}; --all lists all of them",
+                escape_controls(&last)
+            );
             return Ok(());
         }
         drop(page);
         let next = arguments.page(session, Some(&last));
-        page = next.map_err(|failed| incomplete(&failed, &last))?;
+        page = next.map_err(|error| incomplete(&error, &last))?;
     }
 }
 
-impl Arguments {
-    fn page(&self, session: &Session, after: Option<&str>) -> Result<Reply, Failed> {
+impl ListArgs {
+    fn page(&self, session: &AdminSession, after: Option<&str>) -> Result<AdminResponse, CliError> {
         let limit = if self.all { PAGE_MAX } else { self.limit };
         let mut path = format!("{FENCES}?prefix={}&limit={limit}", encoded(&self.prefix));
         if let Some(after) = after {
@@ -69,11 +72,11 @@ impl Arguments {
 }
 
 /// The output so far looks like a whole list, so the error says that it isn't.
-fn incomplete(failed: &Failed, last: &str) -> Failed {
-    Failed::now(format!(
+fn incomplete(error: &CliError, last: &str) -> CliError {
+    CliError::runtime(format!(
         "{}\nthe list is incomplete: it ends with {}; give this name to --after to list the rest",
-        failed.message,
-        plain(last)
+        error.message,
+        escape_controls(last)
     ))
 }
 

@@ -5,14 +5,14 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::change::confirm;
-use super::{Session, TIME_LIMIT, array};
-use crate::cli::failed::{Failed, print};
+use super::{AdminSession, TIME_LIMIT, array};
+use crate::cli::error::{CliError, print};
 use crate::cli::text::{cell, counted};
 use crate::config::some_duration;
 
 /// The arguments of `fencegate fences reset-service`.
 #[derive(clap::Args)]
-pub(super) struct Reset {
+pub(super) struct ResetServiceArgs {
     /// The name of the service under `locks`.
     service: String,
     /// The reason, for the audit trail.
@@ -26,13 +26,15 @@ pub(super) struct Reset {
     yes: bool,
 }
 
-pub(super) fn reset(order: &Reset, session: &Session) -> Result<(), Failed> {
+pub(super) fn reset(arguments: &ResetServiceArgs, session: &AdminSession) -> Result<(), CliError> {
     let post = |verb: &str, body| {
-        session
-            .client
-            .post(&format!("/api/v1/locks/{verb}"), body, order.timeout + TIME_LIMIT)
+        session.client.post(
+            &format!("/api/v1/locks/{verb}"),
+            body,
+            arguments.timeout + TIME_LIMIT,
+        )
     };
-    let plan = post("plan", json!({ "service": order.service }))?;
+    let plan = post("plan", json!({ "service": arguments.service }))?;
     let lists = [array(&plan, "marks")?, array(&plan, "floors")?];
     for ((kind, stays), rows) in KINDS.into_iter().zip(lists) {
         for row in rows {
@@ -55,7 +57,7 @@ pub(super) fn reset(order: &Reset, session: &Session) -> Result<(), Failed> {
             "warning: the gate sees no sign that the tokens went back. If they didn't, a reset lets stale holders in"
         );
     }
-    if !order.yes && count > 0 {
+    if !arguments.yes && count > 0 {
         eprintln!(
             "Marks and floors to lower: {count}. After the reset, a holder from before the restore could write again, and shut the present holders out."
         );
@@ -68,12 +70,12 @@ pub(super) fn reset(order: &Reset, session: &Session) -> Result<(), Failed> {
         let names: Vec<_> = rows.iter().filter(is_lowered).map(|row| &row["name"]).collect();
         let longest = names.iter().map(|name| name.to_string().len()).max().unwrap_or(1);
         for batch in names.chunks((BATCH_BYTES / longest).clamp(1, BATCH_MAX)) {
-            let timeout = format!("{}ms", order.timeout.as_millis());
-            let body = json!({ "service": order.service, "reason": order.reason, "old_holders_stopped": true, "timeout": timeout, member: batch });
-            let reply = post("reset", body).inspect_err(|_| {
+            let timeout = format!("{}ms", arguments.timeout.as_millis());
+            let body = json!({ "service": arguments.service, "reason": arguments.reason, "old_holders_stopped": true, "timeout": timeout, member: batch });
+            let response = post("reset", body).inspect_err(|_| {
                 eprintln!("`fences audit` shows what was lowered. The same command lowers the rest.")
             })?;
-            done.extend_from_slice(array(&reply, member)?);
+            done.extend_from_slice(array(&response, member)?);
         }
     }
     let [marks, floors] = done.each_ref().map(|rows| rows.iter().filter(is_lowered).count());
@@ -87,7 +89,7 @@ pub(super) fn reset(order: &Reset, session: &Session) -> Result<(), Failed> {
     })?;
     match done[0].len() + done[1].len() - marks - floors {
         0 => Ok(()),
-        left => Err(Failed::now(format!(
+        left => Err(CliError::runtime(format!(
             "not lowered: {left}; the same command lists what is left"
         ))),
     }

@@ -3,24 +3,24 @@
 use std::ffi::{CStr, CString, c_char, c_int};
 use std::mem::MaybeUninit;
 
-pub(super) struct Account {
+pub(super) struct UnixAccount {
     pub name: CString,
     pub uid: u32,
     pub gid: u32,
 }
 
-impl Account {
-    pub(super) fn named(name: &CStr) -> Option<Account> {
+impl UnixAccount {
+    pub(super) fn named(name: &CStr) -> Option<UnixAccount> {
         // SAFETY: the name ends with a zero, and `look_up` gives valid places.
-        look_up(|entry, room, found| unsafe {
-            libc::getpwnam_r(name.as_ptr(), entry, room.as_mut_ptr(), room.len(), found)
+        look_up(|entry, buffer, found| unsafe {
+            libc::getpwnam_r(name.as_ptr(), entry, buffer.as_mut_ptr(), buffer.len(), found)
         })
     }
 
-    pub(super) fn with_uid(uid: u32) -> Option<Account> {
+    pub(super) fn with_uid(uid: u32) -> Option<UnixAccount> {
         // SAFETY: `look_up` gives valid places.
-        look_up(|entry, room, found| unsafe {
-            libc::getpwuid_r(uid, entry, room.as_mut_ptr(), room.len(), found)
+        look_up(|entry, buffer, found| unsafe {
+            libc::getpwuid_r(uid, entry, buffer.as_mut_ptr(), buffer.len(), found)
         })
     }
 
@@ -37,15 +37,15 @@ impl Account {
 /// `call` is `getpwnam_r` or `getpwuid_r`.
 fn look_up(
     call: impl FnOnce(*mut libc::passwd, &mut [c_char], *mut *mut libc::passwd) -> c_int,
-) -> Option<Account> {
-    let mut room = vec![0; 16 * 1024];
+) -> Option<UnixAccount> {
+    let mut buffer = vec![0; 16 * 1024];
     let mut entry = MaybeUninit::uninit();
     let mut found = std::ptr::null_mut();
-    call(entry.as_mut_ptr(), &mut room, &raw mut found);
+    call(entry.as_mut_ptr(), &mut buffer, &raw mut found);
     // SAFETY: if the call has set `found`, that points to `entry`.
     let entry = unsafe { found.as_ref() }?;
-    Some(Account {
-        // SAFETY: the name lies in `room`, and ends with a zero.
+    Some(UnixAccount {
+        // SAFETY: the name lies in `buffer`, and ends with a zero.
         name: unsafe { CStr::from_ptr(entry.pw_name) }.to_owned(),
         uid: entry.pw_uid,
         gid: entry.pw_gid,

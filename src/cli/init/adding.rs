@@ -4,13 +4,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::cli::admin_client::AdminOptions;
-use crate::cli::failed::Failed;
-use crate::gate::Config;
+use crate::cli::error::CliError;
+use crate::gate::GateConfig;
 use crate::server::keys_for_restart;
-use crate::setup::draft::Start;
+use crate::setup::draft::StartAction;
 
 /// A mark belongs to a name, whichever listener has it. So a new resource must have a name that no earlier rule can give.
-pub(super) fn refuse_shared_names(before: &Config, after: &Config) -> Result<(), Failed> {
+pub(super) fn refuse_shared_names(before: &GateConfig, after: &GateConfig) -> Result<(), CliError> {
     let old: Vec<_> = before.fences().collect();
     let is_new = |shape: &str| old.iter().all(|old| old.shape.as_str() != shape);
     for new in after.fences().filter(|new| is_new(new.shape.as_str())) {
@@ -18,7 +18,7 @@ pub(super) fn refuse_shared_names(before: &Config, after: &Config) -> Result<(),
             .iter()
             .find(|old| old.shape.overlaps(&new.shape, old.fold_case || new.fold_case))
         {
-            return Err(Failed::now(format!(
+            return Err(CliError::runtime(format!(
                 "two locks could share a mark: the rule {} names its resources {}, and the new rule {}. The holders of one lock \
                  could shut out those of the other. Give the new job a gate of its own, with -o and without --add. Nothing was written",
                 old.rule,
@@ -31,17 +31,17 @@ pub(super) fn refuse_shared_names(before: &Config, after: &Config) -> Result<(),
 }
 
 /// Another gate may have the admin address in the file, so only one that was started with it is asked.
-pub(super) fn start_of(path: &Path, after: &Config) -> Start {
-    let Some(options) = AdminOptions::of_started(path) else {
-        return Start::Unknown;
+pub(super) fn start_action(path: &Path, after: &GateConfig) -> StartAction {
+    let Some(options) = AdminOptions::for_running_gate(path) else {
+        return StartAction::Unknown;
     };
     let client = options.client();
-    let reply = client.and_then(|client| client.call("GET", "/api/v1/config", None, TIME_LIMIT));
-    let running = reply.ok().filter(|reply| reply.status == 200);
-    match running.map(|reply| keys_for_restart(&reply.value, after)) {
-        Some(keys) if !keys.is_empty() => Start::Restart(keys),
+    let response = client.and_then(|client| client.call("GET", "/api/v1/config", None, TIME_LIMIT));
+    let running = response.ok().filter(|response| response.status == 200);
+    match running.map(|response| keys_for_restart(&response.value, after)) {
+        Some(keys) if !keys.is_empty() => StartAction::Restart(keys),
         // A reload says so too if it can't apply the file.
-        Some(_) | None => Start::Reload,
+        Some(_) | None => StartAction::Reload,
     }
 }
 

@@ -6,15 +6,15 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use super::owner::SecretAccess;
-use crate::cli::failed::Failed;
+use crate::cli::error::CliError;
 use crate::config::as_written;
-use crate::setup::draft::{Change, UNIT_FILE};
+use crate::setup::draft::{ConfigEdit, UNIT_FILE};
 
 /// The files that this run has made. They are removed when this is dropped.
 #[derive(Default)]
-pub(super) struct NewFiles(Vec<Made>);
+pub(super) struct NewFiles(Vec<CreatedPath>);
 
-enum Made {
+enum CreatedPath {
     File(PathBuf),
     /// It stays if something else has been put into it.
     Folder(PathBuf),
@@ -24,14 +24,14 @@ enum Made {
 
 /// The owner and the mode of a new file, whatever the umask is.
 #[derive(Clone, Copy)]
-pub(super) struct Ownership {
+pub(super) struct FileOwnership {
     pub uid: u32,
     pub gid: u32,
     pub mode: u32,
 }
 
-impl Ownership {
-    fn give(self, file: &File) -> io::Result<()> {
+impl FileOwnership {
+    fn apply_to(self, file: &File) -> io::Result<()> {
         fchown(file, Some(self.uid), Some(self.gid))?;
         file.set_permissions(Permissions::from_mode(self.mode))
     }
@@ -44,7 +44,7 @@ impl NewFiles {
         path: &Path,
         secret: &str,
         access: &SecretAccess,
-    ) -> Result<(), Failed> {
+    ) -> Result<(), CliError> {
         let file = self.add(path, &format!("{secret}\n"), 0o600)?;
         let (uid, group) = match access {
             SecretAccess::Own => return Ok(()),
@@ -52,25 +52,27 @@ impl NewFiles {
             SecretAccess::Like { uid, group } => (*uid, *group),
         };
         fchown(&file, Some(uid), group).map_err(|error| {
-            Failed::now(format!(
+            CliError::runtime(format!(
                 "{} can't get the owner that the gate needs: {error}; run this as root. Nothing was written",
                 path.display()
             ))
         })?;
         let mode = if group.is_some() { 0o640 } else { 0o600 };
         file.set_permissions(Permissions::from_mode(mode))
-            .map_err(unwritten(path))?;
+            .map_err(write_error(path))?;
         match access {
-            SecretAccess::Gate(user) if user.can_read(path) == Some(false) => Err(Failed::now(format!(
-                "the gate's user {user} can't reach {}; let it enter that folder, or name the gate's own file with -o. \
+            SecretAccess::Gate(user) if user.can_read(path) == Some(false) => {
+                Err(CliError::runtime(format!(
+                    "the gate's user {user} can't reach {}; let it enter that folder, or name the gate's own file with -o. \
                  Nothing was written",
-                path.display()
-            ))),
+                    path.display()
+                )))
+            }
             _ => Ok(()),
         }
     }
 
-    pub(super) fn add(&mut self, path: &Path, text: &str, mode: u32) -> Result<File, Failed> {
+    pub(super) fn add(&mut self, path: &Path, text: &str, mode: u32) -> Result<File, CliError> {
         refuse_existing(path)?;
         let mut options = OpenOptions::new();
         let mut file = options
@@ -78,58 +80,63 @@ impl NewFiles {
             .create_new(true)
             .mode(mode)
             .open(path)
-            .map_err(unwritten(path))?;
-        self.0.push(Made::File(path.to_owned()));
+            .map_err(write_error(path))?;
+        self.0.push(CreatedPath::File(path.to_owned()));
         let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-        written.map_err(unwritten(path))?;
+        written.map_err(write_error(path))?;
         Ok(file)
     }
 
-    pub(super) fn add_owned(&mut self, path: &Path, text: &str, ownership: Ownership) -> Result<(), Failed> {
+    pub(super) fn add_owned(
+        &mut self,
+        path: &Path,
+        text: &str,
+        ownership: FileOwnership,
+    ) -> Result<(), CliError> {
         let file = self.add(path, text, 0o600)?;
-        ownership.give(&file).map_err(unwritten(path))
+        ownership.apply_to(&file).map_err(write_error(path))
     }
 
     /// An existing folder stays as it is.
-    pub(super) fn add_folder(&mut self, path: &Path, ownership: Ownership) -> Result<(), Failed> {
+    pub(super) fn add_folder(&mut self, path: &Path, ownership: FileOwnership) -> Result<(), CliError> {
         if path.is_dir() {
             return Ok(());
         }
-        fs::create_dir(path).map_err(unwritten(path))?;
-        self.0.push(Made::Folder(path.to_owned()));
-        let given = File::open(path).and_then(|folder| ownership.give(&folder));
-        given.map_err(unwritten(path))
+        fs::create_dir(path).map_err(write_error(path))?;
+        self.0.push(CreatedPath::Folder(path.to_owned()));
+        let given = File::open(path).and_then(|folder| ownership.apply_to(&folder));
+        given.map_err(write_error(path))
     }
 
     /// This run has made the folder, and all that will be in it.
     pub(super) fn own_tree(&mut self, path: &Path) {
-        self.0.push(Made::Tree(path.to_owned()));
+        self.0.push(CreatedPath::Tree(path.to_owned()));
     }
 
     /// Replaces the file in one step, if it still has the text `before`. It keeps its owner, its mode, and a link to it.
-    pub(super) fn replace(&mut self, path: &Path, before: &str, after: &str) -> Result<(), Failed> {
-        let path = &path.canonicalize().map_err(unwritten(path))?;
+    pub(super) fn replace(&mut self, path: &Path, before: &str, after: &str) -> Result<(), CliError> {
+        let path = &path.canonicalize().map_err(write_error(path))?;
         let old = OpenOptions::new()
             .write(true)
             .open(path)
-            .map_err(unwritten(path))?;
+            .map_err(write_error(path))?;
         // A second `init` waits here, and then finds another text.
-        old.lock().map_err(unwritten(path))?;
+        old.lock().map_err(write_error(path))?;
         if read(path)? != before {
-            return Err(Failed::now(format!(
+            return Err(CliError::runtime(format!(
                 "{} has changed meanwhile; run init again. Nothing was written",
                 path.display()
             )));
         }
         let beside = &path.with_added_extension(format!("{}.new", std::process::id()));
-        let about = old.metadata().map_err(unwritten(path))?;
-        let like_old = Ownership {
-            uid: about.uid(),
-            gid: about.gid(),
-            mode: about.mode(),
+        let metadata = old.metadata().map_err(write_error(path))?;
+        let like_old = FileOwnership {
+            uid: metadata.uid(),
+            gid: metadata.gid(),
+            mode: metadata.mode(),
         };
         self.add_owned(beside, after, like_old)?;
-        fs::rename(beside, path).map_err(unwritten(path))
+        fs::rename(beside, path).map_err(write_error(path))
     }
 
     pub(super) fn keep(mut self) {
@@ -141,17 +148,17 @@ impl Drop for NewFiles {
     fn drop(&mut self) {
         for made in self.0.iter().rev() {
             let _stays = match made {
-                Made::File(path) => fs::remove_file(path),
-                Made::Folder(path) => fs::remove_dir(path),
-                Made::Tree(path) => fs::remove_dir_all(path),
+                CreatedPath::File(path) => fs::remove_file(path),
+                CreatedPath::Folder(path) => fs::remove_dir(path),
+                CreatedPath::Tree(path) => fs::remove_dir_all(path),
             };
         }
     }
 }
 
-pub(super) fn refuse_existing(path: &Path) -> Result<(), Failed> {
+pub(super) fn refuse_existing(path: &Path) -> Result<(), CliError> {
     match path.symlink_metadata() {
-        Ok(_) => Err(Failed::wrong(format!(
+        Ok(_) => Err(CliError::usage(format!(
             "{} exists, and init overwrites nothing; add to it with --add, or name another file with -o",
             path.display()
         ))),
@@ -159,40 +166,40 @@ pub(super) fn refuse_existing(path: &Path) -> Result<(), Failed> {
     }
 }
 
-pub(super) fn read(path: &Path) -> Result<String, Failed> {
+pub(super) fn read(path: &Path) -> Result<String, CliError> {
     fs::read_to_string(path).map_err(|error| {
-        let cure = match error.kind() {
+        let hint = match error.kind() {
             io::ErrorKind::InvalidData => "save it as UTF-8",
             io::ErrorKind::PermissionDenied => "run this as its owner, or as root",
             _ => &format!(
                 "name the gate's file with -o, or leave out --add for a new one. For {UNIT_FILE}, add --service"
             ),
         };
-        Failed::wrong(format!("{} can't be read: {error}; {cure}", path.display()))
+        CliError::usage(format!("{} can't be read: {error}; {hint}", path.display()))
     })
 }
 
 /// Makes the changes, and sees that nothing else has changed with them.
-pub(super) fn changed(path: &Path, before: &str, changes: &[Change]) -> Result<String, Failed> {
-    let unfit = || {
-        Failed::now(format!(
+pub(super) fn apply_changes(path: &Path, before: &str, changes: &[ConfigEdit]) -> Result<String, CliError> {
+    let invalid = || {
+        CliError::runtime(format!(
             "{} can't be changed without changing its meaning; write locks, listeners and the job's rules as plain lists, \
              without an anchor or an alias. Nothing was written",
             path.display()
         ))
     };
-    let mut values = as_written(before).ok_or_else(unfit)?;
+    let mut values = as_written(before).ok_or_else(invalid)?;
     let mut text = before.to_owned();
     for change in changes {
-        text = change.in_text(&text).ok_or_else(unfit)?;
-        change.in_values(&mut values);
+        text = change.apply_to_text(&text).ok_or_else(invalid)?;
+        change.apply_to_values(&mut values);
     }
     match as_written(&text) == Some(values) {
         true => Ok(text),
-        false => Err(unfit()),
+        false => Err(invalid()),
     }
 }
 
-fn unwritten(path: &Path) -> impl FnOnce(io::Error) -> Failed {
-    move |error| Failed::now(format!("{} can't be written: {error}", path.display()))
+fn write_error(path: &Path) -> impl FnOnce(io::Error) -> CliError {
+    move |error| CliError::runtime(format!("{} can't be written: {error}", path.display()))
 }

@@ -3,26 +3,27 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use super::file::{NewFiles, Ownership};
-use crate::cli::failed::Failed;
+use super::file::{FileOwnership, NewFiles};
+use crate::cli::error::CliError;
 use crate::config::read_env_file;
-use crate::setup::draft::Draft;
+use crate::setup::draft::ConfigDraft;
 
 /// The file has no secret. It belongs to the folder's owner, who may have called `init` through `sudo`.
-pub(super) fn write(draft: &mut Draft, files: &mut NewFiles) -> Result<(), Failed> {
+pub(super) fn write(draft: &mut ConfigDraft, files: &mut NewFiles) -> Result<(), CliError> {
     if !draft.has_job_file() {
         return Ok(());
     }
     let name = draft.job_file_name();
     let path = Path::new(&name);
     if path.symlink_metadata().is_ok() {
-        return Err(Failed::wrong(format!(
+        return Err(CliError::usage(format!(
             "{name} exists, and init overwrites no job's file; move it away, or run init in another folder. Nothing was written"
         )));
     }
     let folder = Path::new(".").metadata();
-    let folder = folder.map_err(|error| Failed::now(format!("the working folder can't be read: {error}")))?;
-    let like_folder = Ownership {
+    let folder =
+        folder.map_err(|error| CliError::runtime(format!("the working folder can't be read: {error}")))?;
+    let like_folder = FileOwnership {
         uid: folder.uid(),
         gid: folder.gid(),
         mode: 0o644,

@@ -3,18 +3,19 @@
 use std::path::Path;
 
 use super::file::{self, NewFiles};
-use super::{Before, checked, owner};
-use crate::cli::failed::Failed;
-use crate::cli::text::plain;
-use crate::setup::draft::Draft;
-use crate::setup::draft::existing::{Existing, Listener};
+use super::{OriginalConfig, owner, parse_new_config};
+use crate::cli::error::CliError;
+use crate::cli::text::escape_controls;
+use crate::setup::draft::ConfigDraft;
+use crate::setup::draft::existing::{ExistingConfig, ExistingListener};
 use crate::setup::lock_down;
 
 /// It changes nothing at a store, and a gate that reads the new file goes on as before.
-pub(in crate::cli) async fn migrate(path: &Path, listeners: &[&Listener]) -> Result<(), Failed> {
-    let stopped = |error| Failed::now(plain(&format!("{error}. Nothing was written")));
-    let before = Before::read(path)?;
-    let draft = Existing::read(before.config.as_json()).and_then(|existing| Draft::of_file(existing, path));
+pub(in crate::cli) async fn migrate(path: &Path, listeners: &[&ExistingListener]) -> Result<(), CliError> {
+    let stopped = |error| CliError::runtime(escape_controls(&format!("{error}. Nothing was written")));
+    let before = OriginalConfig::read(path)?;
+    let draft = ExistingConfig::read(before.config.as_json())
+        .and_then(|existing| ConfigDraft::of_file(existing, path));
     let mut draft = draft.map_err(stopped)?;
     for listener in listeners.iter().filter(|listener| listener.s3.is_object()) {
         lock_down::migrate(listener, &mut draft).await.map_err(stopped)?;
@@ -28,8 +29,8 @@ pub(in crate::cli) async fn migrate(path: &Path, listeners: &[&Listener]) -> Res
     for (path, secret) in &draft.secrets {
         files.add_secret(Path::new(path), secret, &access)?;
     }
-    let text = file::changed(path, &before.text, &changes)?;
-    owner::refuse_unreadable(path, &text, &checked(path, &text)?.0)?;
+    let text = file::apply_changes(path, &before.text, &changes)?;
+    owner::refuse_unreadable(path, &text, &parse_new_config(path, &text)?.0)?;
     files.replace(path, &before.text, &text)?;
     files.keep();
     eprintln!(

@@ -18,29 +18,29 @@ use ipnet::IpNet;
 use self::file::NewFiles;
 pub(super) use self::migration::migrate;
 use self::owner::SecretAccess;
-use self::unit::Unit;
-use super::failed::{Failed, print};
-use super::loading::cure_for_unit;
+use self::unit::SystemdUnit;
+use super::error::{CliError, print};
+use super::loading::hint_for_unit;
 use super::store::id;
-use super::text::plain;
+use super::text::escape_controls;
 use crate::base::lock_down::LockDown;
-use crate::config::Problem;
+use crate::config::ConfigProblem;
 use crate::endpoint::Endpoint;
-use crate::gate::Config;
+use crate::gate::GateConfig;
 use crate::protocols;
-use crate::setup::draft::existing::Existing;
-use crate::setup::draft::{Draft, Role, Start, UNIT_FILE, Wishes, shell};
-use crate::setup::guard::{NamedGuard, Pattern, TableName, WrongName};
-use crate::setup::init::{add_all, is_one_database, read};
+use crate::setup::draft::existing::ExistingConfig;
+use crate::setup::draft::{ConfigDraft, InitOptions, RoleArgs, StartAction, UNIT_FILE, shell_quote};
+use crate::setup::guard::{GuardNameError, NamedGuard, RowPattern, TableName};
+use crate::setup::init::{add_all, is_one_database, parse_store_url};
 
 #[derive(clap::Args)]
-pub(super) struct Arguments {
+pub(super) struct InitArgs {
     /// Each store, as the job names it: postgres://USER@HOST/DATABASE, mysql://USER@HOST/DATABASE, redis://HOST, or
     /// http(s)://HOST/BUCKET or /FOLDER. Passwords and keys come from the job's usual variables.
     #[arg(required = true, value_name = "STORE_URL")]
     stores: Vec<String>,
     /// The configuration. Without --add, it must not exist.
-    #[arg(short, long, value_name = "FILE", default_value = super::USUAL_FILE, default_value_if("service", "true", UNIT_FILE))]
+    #[arg(short, long, value_name = "FILE", default_value = super::DEFAULT_CONFIG_FILE, default_value_if("service", "true", UNIT_FILE))]
     output: PathBuf,
     /// Set up the systemd service: write /etc/fencegate/fencegate.yaml, its secrets and its marks, and here the job's file
     /// NAME.yaml. It needs root, includes --strict, and starts nothing.
@@ -59,7 +59,7 @@ pub(super) struct Arguments {
     /// For a service with one pool and a lock for each row: a table and the name of a row's lock, as
     /// `orders=order/{id}`. Give it once for each table. Each transaction then sends its own token.
     #[arg(long, value_name = "TABLE=PATTERN", value_parser = guarded_table, conflicts_with = "name")]
-    guard: Vec<(TableName, Pattern)>,
+    guard: Vec<(TableName, RowPattern)>,
     /// The hosts of the job, as names, addresses or networks. The gate refuses all others. If left out, only this host.
     #[arg(long, value_name = "HOST[,HOST...]", value_delimiter = ',', value_parser = networks)]
     jobs: Vec<Vec<IpNet>>,
@@ -73,19 +73,22 @@ pub(super) struct Arguments {
     #[arg(long, value_name = "WAY")]
     lock_down: Option<LockDown>,
     #[command(flatten)]
-    role: Role,
+    role: RoleArgs,
 }
 
 /// The file that `--add` extends.
-struct Before {
+struct OriginalConfig {
     text: String,
-    config: Config,
-    warnings: Vec<Problem>,
+    config: GateConfig,
+    warnings: Vec<ConfigProblem>,
 }
 
-pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
+pub(super) fn run(arguments: &InitArgs) -> Result<(), CliError> {
     let output = &arguments.output;
-    let unit = arguments.service.then(|| Unit::find(arguments.add)).transpose()?;
+    let unit = arguments
+        .service
+        .then(|| SystemdUnit::find(arguments.add))
+        .transpose()?;
     let before = arguments.before()?;
     let runtime = super::runtime()?;
     let mut draft = runtime.block_on(arguments.draft(before.as_ref()))?;
@@ -108,10 +111,10 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         files.add_secret(Path::new(path), secret, &access)?;
     }
     let text = match &before {
-        Some(before) => file::changed(output, &before.text, &draft.take_changes())?,
+        Some(before) => file::apply_changes(output, &before.text, &draft.take_changes())?,
         None => draft.configuration(),
     };
-    let (config, mut warnings) = checked(output, &text)?;
+    let (config, mut warnings) = parse_new_config(output, &text)?;
     if let Some(unit) = &unit {
         sandbox::refuse_files(&unit.user, before.as_ref().map(|before| &before.config), &config)?;
     }
@@ -133,40 +136,40 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     warnings
         .iter()
         .for_each(|warning| eprintln!("warning: {warning}"));
-    let start = before.map_or(Start::Serve, |_| adding::start_of(output, &config));
-    let steps = draft.next_steps(output, output == Path::new(super::USUAL_FILE), &start);
-    let lines: Vec<_> = steps.lines().map(plain).collect();
+    let start = before.map_or(StartAction::Serve, |_| adding::start_action(output, &config));
+    let steps = draft.next_steps(output, output == Path::new(super::DEFAULT_CONFIG_FILE), &start);
+    let lines: Vec<_> = steps.lines().map(escape_controls).collect();
     print(&lines.join("\n"))
 }
 
-impl Arguments {
+impl InitArgs {
     /// The file that is to be extended. Without `--add` and `--service`, there must be none.
-    fn before(&self) -> Result<Option<Before>, Failed> {
+    fn before(&self) -> Result<Option<OriginalConfig>, CliError> {
         let output = &self.output;
         let before = match (self.add, self.service) {
-            (true, _) => Before::read(output)?,
+            (true, _) => OriginalConfig::read(output)?,
             (false, true) => return Ok(None),
             (false, false) => return file::refuse_existing(output).map(|()| None),
         };
         if self.strict && before.config.marks_id().is_none() {
-            let file = shell(&output.to_string_lossy());
-            return Err(Failed::wrong(format!(
+            let file = shell_quote(&output.to_string_lossy());
+            return Err(CliError::usage(format!(
                 "{file} has no store.id, and --add leaves the marks as they are; run `fencegate store identify -c {file}` first, or leave out --strict"
             )));
         }
         Ok(Some(before))
     }
 
-    async fn draft(&self, before: Option<&Before>) -> Result<Draft, Failed> {
+    async fn draft(&self, before: Option<&OriginalConfig>) -> Result<ConfigDraft, CliError> {
         let stores = self.stores()?;
         let draft = match before {
-            Some(before) => Existing::read(before.config.as_json())
-                .and_then(|existing| Draft::beside(existing, &self.output, self.wishes())),
-            None => Draft::new(&self.output, self.wishes()),
+            Some(before) => ExistingConfig::read(before.config.as_json())
+                .and_then(|existing| ConfigDraft::adding_to(existing, &self.output, self.init_options())),
+            None => ConfigDraft::new(&self.output, self.init_options()),
         };
         let mut draft = draft.map_err(|error| match error.kind() {
-            io::ErrorKind::InvalidInput => Failed::wrong(error.to_string()),
-            _ => Failed::now(error.to_string()),
+            io::ErrorKind::InvalidInput => CliError::usage(error.to_string()),
+            _ => CliError::runtime(error.to_string()),
         })?;
         let has_password = stores.iter().any(Endpoint::has_written_password);
         let added = add_all(&mut draft, stores).await;
@@ -174,16 +177,19 @@ impl Arguments {
             true => ". Without -E, sudo drops the variables with the job's passwords",
             false => "",
         };
-        added.map_err(|stopped| Failed::now(plain(&format!("{stopped}{hint}. Nothing was written"))))?;
+        added.map_err(|stopped| {
+            CliError::runtime(escape_controls(&format!("{stopped}{hint}. Nothing was written")))
+        })?;
         if self.role.source().is_some() && !draft.uses_role {
-            return Err(Failed::wrong(
+            return Err(CliError::usage(
                 "the gate's role is for a new listener of S3, and these URLs need none. Nothing was written",
             ));
         }
-        let has_keys = self.role.check().await;
-        has_keys.map_err(|error| Failed::now(plain(&format!("{error}. Nothing was written"))))?;
+        let has_keys = self.role.try_fetch_keys().await;
+        has_keys
+            .map_err(|error| CliError::runtime(escape_controls(&format!("{error}. Nothing was written"))))?;
         if has_password {
-            draft.steps.note(match self.service {
+            draft.steps.add_note(match self.service {
                 true => "The job's file and the commands below lack the passwords of your URLs. Put them into the job's variables.",
                 false => "The commands below lack the passwords of your URLs. Put them back, unless they are in the job's variables.",
             });
@@ -191,14 +197,14 @@ impl Arguments {
         Ok(draft)
     }
 
-    fn stores(&self) -> Result<Vec<Endpoint>, Failed> {
+    fn stores(&self) -> Result<Vec<Endpoint>, CliError> {
         let mut stores = Vec::new();
         for (number, text) in (1..).zip(&self.stores) {
-            let store = read(text.trim(), &stores);
-            stores.push(store.map_err(|why| Failed::wrong(format!("store {number}: {why}")))?);
+            let store = parse_store_url(text.trim(), &stores);
+            stores.push(store.map_err(|why| CliError::usage(format!("store {number}: {why}")))?);
         }
         if !self.guard.is_empty() && !is_one_database(&stores) {
-            return Err(Failed::wrong(
+            return Err(CliError::usage(
                 "with --guard, name one store: the database in PostgreSQL or MySQL that has these tables",
             ));
         }
@@ -206,8 +212,8 @@ impl Arguments {
         Ok(stores)
     }
 
-    fn wishes(&self) -> Wishes {
-        Wishes {
+    fn init_options(&self) -> InitOptions {
+        InitOptions {
             lock_name: self.name.clone(),
             jobs: self.jobs.concat(),
             tls: self.tls_cert.clone().zip(self.tls_key.clone()),
@@ -219,12 +225,12 @@ impl Arguments {
     }
 }
 
-impl Before {
-    fn read(path: &Path) -> Result<Before, Failed> {
+impl OriginalConfig {
+    fn read(path: &Path) -> Result<OriginalConfig, CliError> {
         let text = file::read(path)?;
         let (config, warnings) =
-            parse(path, &text).map_err(|problems| Failed::wrong(problems + &cure_for_unit(path)))?;
-        Ok(Before {
+            parse(path, &text).map_err(|problems| CliError::usage(problems + &hint_for_unit(path)))?;
+        Ok(OriginalConfig {
             text,
             config,
             warnings,
@@ -232,34 +238,34 @@ impl Before {
     }
 }
 
-fn checked(path: &Path, text: &str) -> Result<(Config, Vec<Problem>), Failed> {
+fn parse_new_config(path: &Path, text: &str) -> Result<(GateConfig, Vec<ConfigProblem>), CliError> {
     parse(path, text).map_err(|problems| {
-        Failed::wrong(format!(
+        CliError::usage(format!(
             "{problems}\nThese URLs give no valid configuration. Nothing was written"
         ))
     })
 }
 
-fn parse(path: &Path, text: &str) -> Result<(Config, Vec<Problem>), String> {
+fn parse(path: &Path, text: &str) -> Result<(GateConfig, Vec<ConfigProblem>), String> {
     let parsed = protocols::parse(&path.display().to_string(), text, &|name| {
         std::env::var(name).ok()
     });
     parsed.map_err(|problems| problems.to_string())
 }
 
-fn refuse_repeated(guards: &[(TableName, Pattern)]) -> Result<(), Failed> {
+fn refuse_repeated(guards: &[(TableName, RowPattern)]) -> Result<(), CliError> {
     let mut seen = HashSet::new();
     match guards.iter().find(|(table, _)| !seen.insert(table.to_string())) {
-        Some((table, _)) => Err(Failed::wrong(format!(
+        Some((table, _)) => Err(CliError::usage(format!(
             "--guard names {table} twice, but a table has only one pattern"
         ))),
         None => Ok(()),
     }
 }
 
-fn guarded_table(text: &str) -> Result<(TableName, Pattern), WrongName> {
+fn guarded_table(text: &str) -> Result<(TableName, RowPattern), GuardNameError> {
     let NamedGuard { table, pattern } = text.parse()?;
-    Ok((table, pattern.ok_or(WrongName::NoPattern)?))
+    Ok((table, pattern.ok_or(GuardNameError::NoPattern)?))
 }
 
 fn lock_name(text: &str) -> Result<String, &'static str> {

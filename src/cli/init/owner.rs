@@ -4,9 +4,9 @@ use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use crate::cli::failed::Failed;
-use crate::cli::gate_user::{GateUser, ROOT, Unreadable, is_packaged};
-use crate::gate::Config;
+use crate::cli::error::CliError;
+use crate::cli::gate_user::{GateUser, ROOT, UnreadableConfig, is_packaged};
+use crate::gate::GateConfig;
 
 /// Who may read a new secret, beside root.
 pub(super) enum SecretAccess {
@@ -23,7 +23,7 @@ pub(super) enum SecretAccess {
 ///
 /// It goes to the gate's user, if the files show that user. Otherwise it is like the most private of the earlier secrets,
 /// or like the configuration. It is never for all users.
-pub(super) fn secret_access(path: &Path, config: &Config) -> SecretAccess {
+pub(super) fn secret_access(path: &Path, config: &GateConfig) -> SecretAccess {
     let earlier: Vec<&Path> = secret_files(config).collect();
     // The marks may belong to a user who has never run the gate.
     let is_trusted = |user: &GateUser| {
@@ -34,19 +34,22 @@ pub(super) fn secret_access(path: &Path, config: &Config) -> SecretAccess {
     if let Some(user) = GateUser::of_files(path, config).filter(is_trusted) {
         return SecretAccess::Gate(user);
     }
-    let is_private = |(_, about): &(&Path, Metadata)| about.mode() & ALL_READ == 0;
+    let is_private = |(_, metadata): &(&Path, Metadata)| metadata.mode() & ALL_READ == 0;
     let secrets = earlier
         .iter()
         .filter_map(|file| Some((*file, file.metadata().ok()?)));
     let readers = secrets
         .filter(is_private)
-        .map(|(file, about)| (about.uid(), reading_group(file, &about)));
+        .map(|(file, metadata)| (metadata.uid(), reading_group(file, &metadata)));
     let most_private = readers.min_by_key(|(uid, group)| (group.is_some(), *uid == ROOT));
     let like_configuration = || {
-        let about = path.metadata().ok()?;
+        let metadata = path.metadata().ok()?;
         // A user's own file may have its group by chance.
-        let is_for_group = about.uid() == ROOT && about.mode() & ALL_READ == 0;
-        Some((about.uid(), reading_group(path, &about).filter(|_| is_for_group)))
+        let is_for_group = metadata.uid() == ROOT && metadata.mode() & ALL_READ == 0;
+        Some((
+            metadata.uid(),
+            reading_group(path, &metadata).filter(|_| is_for_group),
+        ))
     };
     let like = most_private.or_else(like_configuration);
     like.map_or(SecretAccess::Own, |(uid, group)| SecretAccess::Like {
@@ -56,7 +59,7 @@ pub(super) fn secret_access(path: &Path, config: &Config) -> SecretAccess {
 }
 
 /// Certificates are public, so they don't count.
-fn secret_files(config: &Config) -> impl Iterator<Item = &Path> {
+fn secret_files(config: &GateConfig) -> impl Iterator<Item = &Path> {
     let is_secret = |key: &str| {
         ["password_file", "token_file", "key_file", "referer_file"]
             .iter()
@@ -67,12 +70,12 @@ fn secret_files(config: &Config) -> impl Iterator<Item = &Path> {
 }
 
 /// The file's group, if all its members can read the file.
-fn reading_group(path: &Path, about: &Metadata) -> Option<u32> {
+fn reading_group(path: &Path, metadata: &Metadata) -> Option<u32> {
     let path = path.canonicalize().ok()?;
     // With an ACL, the bits of the group are only a limit for its entries.
     let has_acl = rustix::fs::getxattr(&path, "system.posix_acl_access", &mut [0_u8; 0][..]).is_ok();
     let lets_in = |folder: Metadata| {
-        let bit = if folder.gid() == about.gid() {
+        let bit = if folder.gid() == metadata.gid() {
             GROUP_ENTERS
         } else {
             ALL_ENTER
@@ -83,13 +86,13 @@ fn reading_group(path: &Path, about: &Metadata) -> Option<u32> {
         .ancestors()
         .skip(1)
         .all(|folder| folder.metadata().is_ok_and(lets_in));
-    (about.mode() & GROUP_READS != 0 && !has_acl && is_reached).then(|| about.gid())
+    (metadata.mode() & GROUP_READS != 0 && !has_acl && is_reached).then(|| metadata.gid())
 }
 
 /// Refuses a new `text` for `path` with which the running gate could not start again.
-pub(super) fn refuse_unreadable(path: &Path, text: &str, config: &Config) -> Result<(), Failed> {
-    match Unreadable::find(path, text, config, path).filter(|unreadable| unreadable.is_certain) {
-        Some(unreadable) => Err(Failed::now(format!(
+pub(super) fn refuse_unreadable(path: &Path, text: &str, config: &GateConfig) -> Result<(), CliError> {
+    match UnreadableConfig::find(path, text, config, path).filter(|unreadable| unreadable.is_certain) {
+        Some(unreadable) => Err(CliError::runtime(format!(
             "{unreadable}. A new secret gets the owner of the earlier ones, or of the configuration. Nothing was written"
         ))),
         None => Ok(()),

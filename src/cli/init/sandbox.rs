@@ -3,15 +3,19 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::cli::failed::Failed;
+use crate::cli::error::CliError;
 use crate::cli::gate_user::GateUser;
 use crate::endpoint::variable_os;
-use crate::gate::Config;
-use crate::setup::draft::{Draft, Role, UNIT_VARIABLES, shell};
+use crate::gate::GateConfig;
+use crate::setup::draft::{ConfigDraft, RoleArgs, UNIT_VARIABLES, shell_quote};
 
 /// Refuses a file that only `after` names, and that the unit could not read. A copy would miss each renewal of a
 /// certificate, so `init` makes none.
-pub(super) fn refuse_files(user: &GateUser, before: Option<&Config>, after: &Config) -> Result<(), Failed> {
+pub(super) fn refuse_files(
+    user: &GateUser,
+    before: Option<&GateConfig>,
+    after: &GateConfig,
+) -> Result<(), CliError> {
     let is_new = |path: &&Path| before.into_iter().flat_map(named_files).all(|old| old != *path);
     named_files(after)
         .filter(is_new)
@@ -19,13 +23,13 @@ pub(super) fn refuse_files(user: &GateUser, before: Option<&Config>, after: &Con
 }
 
 /// Refuses a `--credential-process` whose program or files the unit could not use.
-pub(super) fn refuse_command(user: &GateUser, role: &Role) -> Result<(), Failed> {
+pub(super) fn refuse_command(user: &GateUser, role: &RoleArgs) -> Result<(), CliError> {
     let Some([name, arguments @ ..]) = role.command() else {
         return Ok(());
     };
     let mut places = UNIT_PATH.iter().map(|folder| Path::new(folder).join(name));
     let program = places.find(|path| path.is_file()).ok_or_else(|| {
-        Failed::now(format!(
+        CliError::runtime(format!(
             "the service has no {name} in its PATH; give --credential-process the program's whole path. Nothing was written"
         ))
     })?;
@@ -37,21 +41,21 @@ pub(super) fn refuse_command(user: &GateUser, role: &Role) -> Result<(), Failed>
 }
 
 /// Names the variables that the configuration can't replace.
-pub(super) fn note_variables(draft: &mut Draft) {
-    if draft.wishes.role.command().is_some() {
-        draft.steps.note(format!(
+pub(super) fn add_variable_notes(draft: &mut ConfigDraft) {
+    if draft.options.role.command().is_some() {
+        draft.steps.add_note(format!(
             "The service runs --credential-process as the user fencegate, and only with the variables in {UNIT_VARIABLES}."
         ));
     }
     if draft.steps.has_tls && variable_os("SSL_CERT_DIR").is_some() {
-        draft.steps.note(format!(
+        draft.steps.add_note(format!(
             "The service lacks your SSL_CERT_DIR. Set it in {UNIT_VARIABLES}."
         ));
     }
 }
 
-fn refuse_file(user: &GateUser, path: &Path) -> Result<(), Failed> {
-    let shown = shell(&path.to_string_lossy());
+fn refuse_file(user: &GateUser, path: &Path) -> Result<(), CliError> {
+    let shown = shell_quote(&path.to_string_lossy());
     let problem = match hidden_folder(path) {
         Some(folder) => format!(
             "the service can't see {folder}, so it can't read {shown}. Keep that file in /etc/fencegate"
@@ -61,9 +65,9 @@ fn refuse_file(user: &GateUser, path: &Path) -> Result<(), Failed> {
         ),
         None => return Ok(()),
     };
-    let is_program = path.metadata().is_ok_and(|about| about.mode() & 0o100 != 0);
+    let is_program = path.metadata().is_ok_and(|metadata| metadata.mode() & 0o100 != 0);
     let mode = if is_program { "750" } else { "640" };
-    Err(Failed::now(format!(
+    Err(CliError::runtime(format!(
         "{problem}, and name it there:\n    install -m {mode} -g fencegate {shown} /etc/fencegate/\nNothing was written"
     )))
 }
@@ -75,7 +79,7 @@ fn hidden_folder(path: &Path) -> Option<&'static str> {
     passed.find_map(|part| HIDDEN.into_iter().find(|folder| part.starts_with(folder)))
 }
 
-fn named_files(config: &Config) -> impl Iterator<Item = &Path> {
+fn named_files(config: &GateConfig) -> impl Iterator<Item = &Path> {
     let values = config.shown.iter().filter(|(key, _)| key.ends_with("_file"));
     values.filter_map(|(_, value)| value.as_str().map(Path::new))
 }

@@ -10,16 +10,16 @@ use hyper::Request;
 use serde_json::{Value, json};
 use tokio::net::TcpSocket;
 
-use crate::cli::failed::Failed;
-use crate::cli::process::{because, make_folder, start_logged, this_program, wait_for};
-use crate::cli::text::plain;
+use crate::cli::error::CliError;
+use crate::cli::process::{make_folder, start_logged, this_program, wait_for, with_context};
+use crate::cli::text::escape_controls;
 use crate::config::as_written;
-use crate::net::{Stream, ask, dial};
+use crate::net::{NetStream, dial, send_request};
 use crate::report::is_copied_user;
-use crate::setup::draft::Draft;
+use crate::setup::draft::ConfigDraft;
 
 /// The settings of the trial's gate, and its addresses.
-struct Trial {
+struct TrialGate {
     settings: Value,
     admin: SocketAddr,
     /// That of each listener, by its name.
@@ -29,24 +29,25 @@ struct Trial {
 }
 
 /// `text` is the whole configuration that is about to be written.
-pub(super) async fn run(draft: &Draft, text: &str) -> Result<(), Failed> {
-    if draft.ways.is_empty() {
+pub(super) async fn run(draft: &ConfigDraft, text: &str) -> Result<(), CliError> {
+    if draft.trial_reads.is_empty() {
         return Ok(());
     }
     let folder = make_folder("init")?;
     let log = folder.join("gate.log");
     let outcome = with_gate(draft, text, &folder, &log).await;
     let _stays_in_tmp = std::fs::remove_dir_all(&folder);
-    outcome.map_err(|failed| {
-        let lines: Vec<_> = failed.message.lines().map(plain).collect();
-        Failed::now(lines.join("\n") + "\nNothing was written")
+    outcome.map_err(|error| {
+        let lines: Vec<_> = error.message.lines().map(escape_controls).collect();
+        CliError::runtime(lines.join("\n") + "\nNothing was written")
     })
 }
 
-async fn with_gate(draft: &Draft, text: &str, folder: &Path, log: &Path) -> Result<(), Failed> {
-    let trial = Trial::new(draft, text).map_err(because("no port is free for a trial"))?;
+async fn with_gate(draft: &ConfigDraft, text: &str, folder: &Path, log: &Path) -> Result<(), CliError> {
+    let trial = TrialGate::new(draft, text).map_err(with_context("no port is free for a trial"))?;
     let file = folder.join("trial.yaml");
-    std::fs::write(&file, trial.settings.to_string()).map_err(because("a trial needs a file in TMPDIR"))?;
+    std::fs::write(&file, trial.settings.to_string())
+        .map_err(with_context("a trial needs a file in TMPDIR"))?;
     let mut command = this_program()?;
     command
         .args(["serve", "-c"])
@@ -55,16 +56,16 @@ async fn with_gate(draft: &Draft, text: &str, folder: &Path, log: &Path) -> Resu
     let mut gate = start_logged(&mut command, log)?;
     let is_ready = async || is_ready(trial.admin).await.ok().filter(|is_ready| *is_ready);
     wait_for("the gate of the trial", &mut gate, log, is_ready).await?;
-    for way in &draft.ways {
-        if let Err(mismatch) = way.compare(draft, trial.ports[&way.listener]).await {
-            let said = std::fs::read_to_string(log).unwrap_or_default();
-            let last = said
+    for trial_read in &draft.trial_reads {
+        if let Err(mismatch) = trial_read.compare(draft, trial.ports[&trial_read.listener]).await {
+            let log_text = std::fs::read_to_string(log).unwrap_or_default();
+            let last = log_text
                 .lines()
                 .last()
                 .map(|line| format!("\nThe gate's last warning: {line}"));
-            return Err(Failed::now(format!(
+            return Err(CliError::runtime(format!(
                 "{mismatch}. {}{}",
-                trial.cure(&way.listener),
+                trial.hint(&trial_read.listener),
                 last.unwrap_or_default()
             )));
         }
@@ -72,8 +73,8 @@ async fn with_gate(draft: &Draft, text: &str, folder: &Path, log: &Path) -> Resu
     Ok(())
 }
 
-impl Trial {
-    fn new(draft: &Draft, text: &str) -> io::Result<Trial> {
+impl TrialGate {
+    fn new(draft: &ConfigDraft, text: &str) -> io::Result<TrialGate> {
         let whole = as_written(text).ok_or(io::ErrorKind::InvalidData)?;
         let mut sockets = Vec::new();
         let mut free_address = |ip: IpAddr| {
@@ -81,7 +82,7 @@ impl Trial {
             sockets[sockets.len() - 1].local_addr()
         };
         let (mut listeners, mut ports) = (Vec::new(), BTreeMap::new());
-        for name in draft.ways.iter().map(|way| &way.listener) {
+        for name in draft.trial_reads.iter().map(|trial_read| &trial_read.listener) {
             let mut all = whole["listeners"].as_array().into_iter().flatten();
             if !ports.contains_key(name) {
                 let listener = all
@@ -100,7 +101,7 @@ impl Trial {
             "log": { "level": "warn" },
             "listeners": listeners,
         });
-        Ok(Trial {
+        Ok(TrialGate {
             settings,
             admin,
             ports,
@@ -109,13 +110,13 @@ impl Trial {
     }
 
     /// What to do if a read through this listener differs.
-    fn cure(&self, name: &str) -> &'static str {
+    fn hint(&self, name: &str) -> &'static str {
         let mut listeners = self.settings["listeners"].as_array().into_iter().flatten();
         let listener = listeners.find(|one| one["name"] == name).unwrap_or(&Value::Null);
         let own = &listener["upstream"]["credentials"]["s3"];
         match own.is_object() && access_key(own) != access_key(&listener["clients"][0]["s3"]) {
-            true => CURE_OF_RIGHTS,
-            false => CURE,
+            true => RIGHTS_HINT,
+            false => HINT,
         }
     }
 }
@@ -162,11 +163,11 @@ fn access_key(keys: &Value) -> Option<String> {
 async fn is_ready(admin: SocketAddr) -> io::Result<bool> {
     let request = Request::get("/readyz").header("host", admin.to_string());
     let request = request.body(Default::default()).map_err(io::Error::other)?;
-    let answer = ask(Stream::tcp(dial(admin).await?), request, 1 << 16).await?;
-    Ok(answer.status().is_success())
+    let response = send_request(NetStream::tcp(dial(admin).await?), request, 1 << 16).await?;
+    Ok(response.status().is_success())
 }
 
-const CURE_OF_RIGHTS: &str =
+const RIGHTS_HINT: &str =
     "The gate has a user or a role of its own, so give that the job's rights for this place";
-const CURE: &str = "The job would get the same. Name the one server that takes its writes, with the host name and the options for TLS \
+const HINT: &str = "The job would get the same. Name the one server that takes its writes, with the host name and the options for TLS \
     that the job has, and let the store treat the gate's requests as it treats the job's";

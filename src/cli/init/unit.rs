@@ -7,21 +7,21 @@ use std::path::{Path, PathBuf};
 
 use ring::digest::{SHA256, digest};
 
-use super::file::{NewFiles, Ownership};
+use super::file::{FileOwnership, NewFiles};
 use super::sandbox;
 use crate::base::hex;
-use crate::cli::USUAL_FILE;
+use crate::cli::DEFAULT_CONFIG_FILE;
 use crate::cli::admin_client::process_of;
-use crate::cli::failed::Failed;
+use crate::cli::error::CliError;
 use crate::cli::gate_user::{GateUser, ROOT};
 use crate::cli::store::id;
-use crate::cli::text::plain;
+use crate::cli::text::escape_controls;
 use crate::marks::ledger::MarksId;
-use crate::marks::ledger::file::{Offline, OpenError};
-use crate::setup::draft::{Draft, UNIT_FILE, UNIT_LOG, UNIT_MARKS};
+use crate::marks::ledger::file::{FileOpenError, OfflineLedger};
+use crate::setup::draft::{ConfigDraft, UNIT_FILE, UNIT_LOG, UNIT_MARKS};
 
 /// The unit on this machine, which is ready for what `init` is to do.
-pub(super) struct Unit {
+pub(super) struct SystemdUnit {
     pub user: GateUser,
     /// `init` writes the whole configuration.
     is_new: bool,
@@ -29,28 +29,28 @@ pub(super) struct Unit {
     example: Option<String>,
 }
 
-impl Unit {
+impl SystemdUnit {
     /// `adds`: the configuration must be in use. Otherwise it must be missing, or be the example.
-    pub(super) fn find(adds: bool) -> Result<Unit, Failed> {
+    pub(super) fn find(adds: bool) -> Result<SystemdUnit, CliError> {
         if !rustix::process::geteuid().is_root() {
-            return Err(Failed::now(NOT_ROOT));
+            return Err(CliError::runtime(NOT_ROOT));
         }
-        let user = GateUser::packaged().ok_or_else(|| Failed::now(NO_USER))?;
+        let user = GateUser::packaged().ok_or_else(|| CliError::runtime(NO_USER))?;
         let path = Path::new(UNIT_FILE);
         let example = fs::read_to_string(path).ok().filter(|text| is_example(text));
         let is_in_use = path.symlink_metadata().is_ok() && example.is_none();
         match (adds, is_in_use) {
-            (true, false) => Err(Failed::wrong(format!(
+            (true, false) => Err(CliError::usage(format!(
                 "{UNIT_FILE} has no job yet; leave out --add for the first one"
             ))),
-            (false, true) => Err(Failed::wrong(format!(
+            (false, true) => Err(CliError::usage(format!(
                 "{UNIT_FILE} is not the package's example, and init overwrites nothing else; add to it with --add. \
                  To begin anew, first apply `fencegate lock-down --undo -c {UNIT_FILE}`, and then move that file away"
             ))),
-            (false, false) if process_of(path).is_some() => Err(Failed::now(format!(
+            (false, false) if process_of(path).is_some() => Err(CliError::runtime(format!(
                 "a gate runs with {UNIT_FILE}, and has the ports and the marks; stop it first: systemctl stop fencegate"
             ))),
-            (true, true) | (false, false) => Ok(Unit {
+            (true, true) | (false, false) => Ok(SystemdUnit {
                 user,
                 is_new: !adds,
                 example,
@@ -59,7 +59,7 @@ impl Unit {
     }
 
     /// Gets the folders ready, and tells the draft what the user must know of the unit.
-    pub(super) fn prepare(&self, draft: &mut Draft, files: &mut NewFiles) -> Result<(), Failed> {
+    pub(super) fn prepare(&self, draft: &mut ConfigDraft, files: &mut NewFiles) -> Result<(), CliError> {
         // A gate for a job without logins checks less, and a second run could not replace its configuration.
         if let Some(store) = draft
             .steps
@@ -67,14 +67,16 @@ impl Unit {
             .first()
             .filter(|_| is_started_by_sudo())
         {
-            return Err(Failed::now(plain(&format!(
+            return Err(CliError::runtime(escape_controls(&format!(
                 "{store}: init has found no password or keys, and sudo may have dropped their variables. Run it with `sudo -E`. \
                  If the job has none, run it in root's shell, after `sudo -i`. Nothing was written"
             ))));
         }
-        sandbox::refuse_command(&self.user, &draft.wishes.role)?;
-        sandbox::note_variables(draft);
-        draft.steps.note("Step 1 and `fencegate lock-down` need root.");
+        sandbox::refuse_command(&self.user, &draft.options.role)?;
+        sandbox::add_variable_notes(draft);
+        draft
+            .steps
+            .add_note("Step 1 and `fencegate lock-down` need root.");
         if !self.is_new {
             return Ok(());
         }
@@ -82,18 +84,18 @@ impl Unit {
         if self.check_earlier_files()? {
             draft
                 .steps
-                .note("The marks of an earlier gate are there, and stay.");
+                .add_note("The marks of an earlier gate are there, and stay.");
         }
-        if Path::new(USUAL_FILE).exists() {
-            draft.steps.risk(format!(
-                "The service lacks the marks of {USUAL_FILE}. If that gate has served this job, move them, as docs/operating.md says."
+        if Path::new(DEFAULT_CONFIG_FILE).exists() {
+            draft.steps.add_risk(format!(
+                "The service lacks the marks of {DEFAULT_CONFIG_FILE}. If that gate has served this job, move them, as docs/operating.md says."
             ));
         }
         Ok(())
     }
 
     /// Makes the missing ones of the folders in `packaging/fencegate.tmpfiles`.
-    fn make_folders(&self, files: &mut NewFiles) -> Result<(), Failed> {
+    fn make_folders(&self, files: &mut NewFiles) -> Result<(), CliError> {
         for (file, uid) in [
             (UNIT_FILE, ROOT),
             (UNIT_MARKS, self.user.uid),
@@ -106,7 +108,7 @@ impl Unit {
     }
 
     /// Refuses marks or a log of an earlier gate with which the unit could not start. Returns whether there are marks.
-    fn check_earlier_files(&self) -> Result<bool, Failed> {
+    fn check_earlier_files(&self) -> Result<bool, CliError> {
         let marks = Path::new(UNIT_MARKS);
         let inside = fs::read_dir(marks).into_iter().flatten().flatten();
         let mut paths = [marks.into(), UNIT_LOG.into()]
@@ -114,26 +116,34 @@ impl Unit {
             .chain(inside.map(|entry| entry.path()));
         // A file system that is mounted for the marks has this folder.
         let is_foreign = |path: &PathBuf| {
-            !path.ends_with("lost+found") && path.metadata().is_ok_and(|about| about.uid() != self.user.uid)
+            !path.ends_with("lost+found")
+                && path
+                    .metadata()
+                    .is_ok_and(|metadata| metadata.uid() != self.user.uid)
         };
         if let Some(path) = paths.find(is_foreign) {
-            return Err(Failed::now(format!(
+            return Err(CliError::runtime(format!(
                 "{0} belongs to another user than the service; run: chown -R fencegate: {0}",
                 path.display()
             )));
         }
-        self.as_user(|| match Offline::look(marks) {
+        self.as_user(|| match OfflineLedger::look(marks) {
             Ok(_) => Ok(true),
-            Err(OpenError::Absent { .. }) => Ok(false),
+            Err(FileOpenError::Absent { .. }) => Ok(false),
             Err(error) => Err(error.into()),
         })
     }
 
     /// Makes the marks, and then the configuration. That comes last, because the example can't be brought back.
-    pub(super) fn install(&self, files: &mut NewFiles, text: &str, marks_id: &MarksId) -> Result<(), Failed> {
+    pub(super) fn install(
+        &self,
+        files: &mut NewFiles,
+        text: &str,
+        marks_id: &MarksId,
+    ) -> Result<(), CliError> {
         let path = Path::new(UNIT_FILE);
         if self.example.is_some() && self.user.can_read(path) == Some(false) {
-            return Err(Failed::now(format!(
+            return Err(CliError::runtime(format!(
                 "the service can't read {UNIT_FILE}; run: chmod 644 {UNIT_FILE}"
             )));
         }
@@ -144,14 +154,14 @@ impl Unit {
         }
     }
 
-    fn prepare_marks(&self, files: &mut NewFiles, marks_id: &MarksId) -> Result<(), Failed> {
+    fn prepare_marks(&self, files: &mut NewFiles, marks_id: &MarksId) -> Result<(), CliError> {
         let marks = Path::new(UNIT_MARKS);
         self.as_user(|| {
             match DirBuilder::new().mode(FOLDER_MODE).create(marks) {
                 Ok(()) => files.own_tree(marks),
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
                 Err(error) => {
-                    return Err(Failed::now(format!(
+                    return Err(CliError::runtime(format!(
                         "the user fencegate can't make {UNIT_MARKS}: {error}; to give its folder the right owner, run: \
                          systemd-tmpfiles --create fencegate.conf"
                     )));
@@ -162,14 +172,15 @@ impl Unit {
     }
 
     /// The unit's user owns the folder of the marks, so root doesn't follow the links in it.
-    fn as_user<T: Send>(&self, step: impl FnOnce() -> Result<T, Failed> + Send) -> Result<T, Failed> {
-        let refused =
-            || Failed::now("this process may not act as the user fencegate; run it as the machine's root");
-        self.user.attempt(step).ok_or_else(refused)?
+    fn as_user<T: Send>(&self, step: impl FnOnce() -> Result<T, CliError> + Send) -> Result<T, CliError> {
+        let refused = || {
+            CliError::runtime("this process may not act as the user fencegate; run it as the machine's root")
+        };
+        self.user.run_as(step).ok_or_else(refused)?
     }
 
-    fn ownership(&self, uid: u32, mode: u32) -> Ownership {
-        Ownership {
+    fn ownership(&self, uid: u32, mode: u32) -> FileOwnership {
+        FileOwnership {
             uid,
             gid: self.user.gid,
             mode,

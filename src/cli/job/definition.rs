@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::config::some_duration;
-use crate::hold::{DEFAULT_HEADER, Options, Receivers, Wanted};
+use crate::hold::{DEFAULT_HEADER, HoldOptions, LockSpec, SignalReceivers};
 
 #[derive(clap::Args)]
-pub(super) struct Definition {
+pub(super) struct JobDefinition {
     /// Set the variables of this file, which has NAME=VALUE lines, for the lock's login and for the command. They
     /// replace inherited ones.
     #[arg(long, value_name = "FILE")]
@@ -114,7 +114,7 @@ pub(super) struct Definition {
     /// Who gets a signal that is sent to hold: all processes of the job, or the command alone. A worker or a server
     /// that manages its own processes needs `command`.
     #[arg(long, value_name = "WHO", value_enum, default_value = "all", help_heading = THE_JOB)]
-    signals: Receivers,
+    signals: SignalReceivers,
     /// The command and its arguments.
     #[arg(required = true, last = true, value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -127,10 +127,10 @@ enum IfBusy {
     Skip,
 }
 
-impl Definition {
+impl JobDefinition {
     /// The fields don't keep the order of the locks and their names, so the caller has read `locks`.
-    pub(super) fn into_options(self, locks: Vec<Wanted>, has_own_ttl: bool) -> Options {
-        Options {
+    pub(super) fn into_options(self, locks: Vec<LockSpec>, has_own_ttl: bool) -> HoldOptions {
+        HoldOptions {
             locks,
             no_lock_name: self.no_lock_name,
             identity: self.identity,

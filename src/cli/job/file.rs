@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use super::keys::{JobKey, KEYS, KeyShape};
-use super::setting::Setting;
-use super::{JobVerb, environment, keys_of, options_of, problems};
-use crate::base::url::Parts;
-use crate::cli::failed::Failed;
-use crate::config::{JobFile, Placed};
-use crate::hold::{Options, checks};
+use super::setting::JobSetting;
+use super::{JobCommand, environment, keys_of, options_of, problems};
+use crate::base::url::UrlParts;
+use crate::cli::error::CliError;
+use crate::config::{JobFile, PlacedValue};
+use crate::hold::{HoldOptions, checks};
 
-pub(super) fn options<V: JobVerb>(path: &Path, flags: &[Setting]) -> Result<Options, Failed> {
+pub(super) fn options<V: JobCommand>(path: &Path, flags: &[JobSetting]) -> Result<HoldOptions, CliError> {
     let names = Vec::from_iter(KEYS.iter().map(|key| key.name.as_str()));
     let mut file = JobFile::open(path, &names)?;
     let folder = environment::enter_folder_of(path)?;
@@ -23,16 +23,16 @@ pub(super) fn options<V: JobVerb>(path: &Path, flags: &[Setting]) -> Result<Opti
     }
     let mut settings = with_flags::<V>(&mut file, flags);
     add_defaults(&mut settings, &file);
-    problems::of_settings::<V>(&mut file, &settings);
+    problems::check_settings::<V>(&mut file, &settings);
     file.check()?;
     let options = options_of::<V>(&settings)?;
-    problems::of_options(&mut file, &settings, &options);
+    problems::check_options(&mut file, &settings, &options);
     file.check()?;
     Ok(options)
 }
 
 /// The file's settings that no flag overrides, and then the flags.
-fn with_flags<V: JobVerb>(file: &mut JobFile, flags: &[Setting]) -> Vec<Setting> {
+fn with_flags<V: JobCommand>(file: &mut JobFile, flags: &[JobSetting]) -> Vec<JobSetting> {
     let mut settings = Vec::new();
     // A key that a flag replaces is not read, so its variables needn't be set.
     let is_read = |key: &&JobKey| key.shape() == KeyShape::Pairs || !has(flags, &key.name);
@@ -43,7 +43,7 @@ fn with_flags<V: JobVerb>(file: &mut JobFile, flags: &[Setting]) -> Vec<Setting>
         // The command is the last key, so each `via` is known by then.
         let vias = settings.iter().chain(flags).filter(|one| one.is("via"));
         let set_later = Vec::from_iter(
-            vias.map(Setting::pair_name)
+            vias.map(JobSetting::pair_name)
                 .chain(checks::own_variables().map(|name| -> &str { name })),
         );
         let mut written = read(file, key, &set_later);
@@ -54,10 +54,10 @@ fn with_flags<V: JobVerb>(file: &mut JobFile, flags: &[Setting]) -> Vec<Setting>
     settings
 }
 
-fn read(file: &mut JobFile, key: &'static JobKey, set_later: &[&str]) -> Vec<Setting> {
+fn read(file: &mut JobFile, key: &'static JobKey, set_later: &[&str]) -> Vec<JobSetting> {
     let name = &key.name;
     let values = match key.shape() {
-        KeyShape::Switch => Vec::from_iter(file.switch(name).map(|at| Placed {
+        KeyShape::Switch => Vec::from_iter(file.switch(name).map(|at| PlacedValue {
             at,
             value: String::new(),
         })),
@@ -68,31 +68,31 @@ fn read(file: &mut JobFile, key: &'static JobKey, set_later: &[&str]) -> Vec<Set
         KeyShape::Command => file.command(name, set_later),
         KeyShape::Locks => return read_locks(file, key),
     };
-    Vec::from_iter(values.into_iter().map(|value| Setting::of_file(key, value)))
+    Vec::from_iter(values.into_iter().map(|value| JobSetting::of_file(key, value)))
 }
 
 /// Each URL before its names, as on the command line.
-fn read_locks(file: &mut JobFile, key: &'static JobKey) -> Vec<Setting> {
-    let of = |name| move |value| Setting::of_file(JobKey::named(name), value);
+fn read_locks(file: &mut JobFile, key: &'static JobKey) -> Vec<JobSetting> {
+    let of = |name| move |value| JobSetting::of_file(JobKey::named(name), value);
     let mut settings = Vec::new();
     for entry in file.locks(&key.name) {
-        settings.push(Setting::of_file(key, entry.url));
+        settings.push(JobSetting::of_file(key, entry.url));
         settings.extend(entry.names.into_iter().map(of("name")));
         settings.extend(entry.lock_name.map(of("lock_name")));
     }
     for name in ["name", "lock_name"] {
         if let Some(at) = file.place(name).filter(|_| settings.len() > 1) {
-            let cure = "put it into its lock's entry, as in lock: [{ url: URL, name: NAME }]";
+            let hint = "put it into its lock's entry, as in lock: [{ url: URL, name: NAME }]";
             file.problem(
                 Some(at),
-                format!("{name} at the top is only for a lock that is one URL; {cure}"),
+                format!("{name} at the top is only for a lock that is one URL; {hint}"),
             );
         }
     }
     settings
 }
 
-fn overrides(flag: &Setting, written: &Setting) -> bool {
+fn overrides(flag: &JobSetting, written: &JobSetting) -> bool {
     match flag.is(&written.key.name) {
         // The job would reach the other stores directly if one `--via` removed them.
         true => flag.key.shape() != KeyShape::Pairs || flag.pair_name() == written.pair_name(),
@@ -102,9 +102,9 @@ fn overrides(flag: &Setting, written: &Setting) -> bool {
 }
 
 /// A default gives way to its key, also if that is `false`, and to each setting that excludes it.
-fn add_defaults(settings: &mut Vec<Setting>, file: &JobFile) {
-    let add = |settings: &mut Vec<Setting>, name: &str, value: &str| {
-        let default = Setting::of_flag(JobKey::named(name), value);
+fn add_defaults(settings: &mut Vec<JobSetting>, file: &JobFile) {
+    let add = |settings: &mut Vec<JobSetting>, name: &str, value: &str| {
+        let default = JobSetting::of_flag(JobKey::named(name), value);
         let is_excluded = settings.iter().any(|one| one.conflicts_with(&default));
         if file.place(name).is_none() && !has(settings, name) && !is_excluded {
             settings.push(default);
@@ -124,12 +124,12 @@ fn add_defaults(settings: &mut Vec<Setting>, file: &JobFile) {
 
 /// ZooKeeper ends a session after 40 s, unless it is set up for more. `exec:` is asked four times in a ttl, so with a
 /// longer one, a deposed leader would run on for longer.
-fn needs_short_ttl(setting: &Setting) -> bool {
+fn needs_short_ttl(setting: &JobSetting) -> bool {
     let url = setting.text();
-    let is_zookeeper = Parts::split(url).is_some_and(|parts| parts.family() == "zookeeper");
+    let is_zookeeper = UrlParts::split(url).is_some_and(|parts| parts.family() == "zookeeper");
     setting.key.is_service() && (is_zookeeper || url.starts_with("exec:"))
 }
 
-fn has(settings: &[Setting], name: &str) -> bool {
+fn has(settings: &[JobSetting], name: &str) -> bool {
     settings.iter().any(|setting| setting.is(name))
 }

@@ -1,11 +1,11 @@
-//! The keys of a job's file, and their reference. All of it is derived from the flags of [`Definition`].
+//! The keys of a job's file, and their reference. All of it is derived from the flags of [`JobDefinition`].
 
 use std::sync::LazyLock;
 
 use clap::builder::Resettable::Reset;
 use clap::{Arg, ArgAction, Args, Command};
 
-use super::definition::Definition;
+use super::definition::JobDefinition;
 
 /// In the order of the definition.
 pub(super) static KEYS: LazyLock<Vec<JobKey>> = LazyLock::new(|| {
@@ -45,7 +45,7 @@ pub(super) enum KeyShape {
 
 /// Reads flags without the name of a program before them.
 pub(super) fn parser() -> Command {
-    Definition::augment_args(Command::new("fencegate").no_binary_name(true))
+    JobDefinition::augment_args(Command::new("fencegate").no_binary_name(true))
 }
 
 impl JobKey {

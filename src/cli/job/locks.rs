@@ -1,36 +1,36 @@
 //! Gives each URL of a lock the names that follow it.
 
-use super::setting::Setting;
-use crate::hold::Wanted;
+use super::setting::JobSetting;
+use crate::hold::LockSpec;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum MisplacedName {
+pub(super) enum MisplacedNameError {
     #[error("with several --lock, put each --name and --lock-name after its --lock")]
     BeforeLock,
     #[error("one lock has --lock-name twice; put each after its --lock or --name")]
     Twice,
 }
 
-pub(super) fn wanted(settings: &[Setting]) -> Result<Vec<Wanted>, MisplacedName> {
+pub(super) fn lock_specs(settings: &[JobSetting]) -> Result<Vec<LockSpec>, MisplacedNameError> {
     let mut all = Vec::from_iter(settings.iter().filter(|one| one.key.is_service() || is_name(one)));
     if all.iter().filter(|one| one.key.is_service()).count() == 1 {
         // The names of a single URL may also stand before it.
         all.sort_by_key(|one| is_name(one));
     }
-    let mut locks: Vec<Wanted> = Vec::new();
+    let mut locks: Vec<LockSpec> = Vec::new();
     for setting in all {
         let value = setting.text().to_owned();
         match locks.last_mut() {
-            _ if setting.key.is_service() => locks.push(Wanted {
+            _ if setting.key.is_service() => locks.push(LockSpec {
                 url: value,
                 is_in_arguments: setting.at.is_none(),
                 name: None,
                 lock_name: None,
             }),
-            None => return Err(MisplacedName::BeforeLock),
+            None => return Err(MisplacedNameError::BeforeLock),
             Some(last) if setting.is("name") && last.name.is_none() => last.name = Some(value),
             Some(last) if setting.is("name") => {
-                let next = Wanted {
+                let next = LockSpec {
                     name: Some(value),
                     lock_name: None,
                     ..last.clone()
@@ -38,12 +38,12 @@ pub(super) fn wanted(settings: &[Setting]) -> Result<Vec<Wanted>, MisplacedName>
                 locks.push(next);
             }
             Some(last) if last.lock_name.is_none() => last.lock_name = Some(value),
-            Some(_) => return Err(MisplacedName::Twice),
+            Some(_) => return Err(MisplacedNameError::Twice),
         }
     }
     Ok(locks)
 }
 
-pub(super) fn is_name(setting: &Setting) -> bool {
+pub(super) fn is_name(setting: &JobSetting) -> bool {
     setting.is("name") || setting.is("lock_name")
 }

@@ -1,6 +1,6 @@
 //! The options of a job, for each verb that takes some of them.
 //!
-//! A flag and a key of the job's file both become a [`Setting`]. `file.rs` adds the file's settings to those of the
+//! A flag and a key of the job's file both become a [`JobSetting`]. `file.rs` adds the file's settings to those of the
 //! flags. Only all of them together must be complete, so clap reads them a second time with the whole definition
 //! (`definition.rs`). `keys.rs` derives the keys and their reference from that definition.
 
@@ -18,16 +18,16 @@ use std::path::PathBuf;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
 
-use self::definition::Definition;
+use self::definition::JobDefinition;
 pub(super) use self::keys::reference;
 use self::keys::{JobKey, KEYS};
-use self::setting::{Setting, conflicts};
-use super::failed::Failed;
-use crate::config::Problems;
-use crate::hold::Options;
+use self::setting::{JobSetting, conflicts};
+use super::error::CliError;
+use crate::config::ConfigError;
+use crate::hold::HoldOptions;
 
 /// A verb that takes `-f`, and flags of a job.
-pub(super) trait JobVerb {
+pub(super) trait JobCommand {
     const NAME: &str;
 
     /// Whether it has the flag of this key. It ignores the other keys of a file.
@@ -35,20 +35,20 @@ pub(super) trait JobVerb {
 }
 
 /// The arguments with which the verb `V` names a job.
-pub(super) struct Job<V> {
+pub(super) struct JobArgs<V> {
     file: Option<PathBuf>,
     env_file: Option<PathBuf>,
     /// In the order of the command line.
-    flags: Vec<Setting>,
-    verb: PhantomData<fn() -> V>,
+    flags: Vec<JobSetting>,
+    command: PhantomData<fn() -> V>,
 }
 
-impl<V: JobVerb> Job<V> {
+impl<V: JobCommand> JobArgs<V> {
     /// Also sets the variables of `env_file`, and enters the folder of the job's file. So call it once, while the
     /// process has only one thread.
-    pub(super) fn options(&self) -> Result<Options, Failed> {
+    pub(super) fn options(&self) -> Result<HoldOptions, CliError> {
         if let Some((_, conflict)) = conflicts(&self.flags).next() {
-            return Err(Failed::wrong(format!("error: {conflict}")));
+            return Err(CliError::usage(format!("error: {conflict}")));
         }
         if let Some(path) = &self.env_file {
             environment::load(path)?;
@@ -60,7 +60,7 @@ impl<V: JobVerb> Job<V> {
     }
 }
 
-fn options_of<V: JobVerb>(settings: &[Setting]) -> Result<Options, Failed> {
+fn options_of<V: JobCommand>(settings: &[JobSetting]) -> Result<HoldOptions, CliError> {
     let mut words = setting::words(settings);
     if !V::takes("command") {
         // The gate's log shows it as the holder's program.
@@ -78,17 +78,17 @@ fn options_of<V: JobVerb>(settings: &[Setting]) -> Result<Options, Failed> {
     let definition = keys::parser()
         .override_usage(usage)
         .try_get_matches_from(words)
-        .and_then(|matches| Definition::from_arg_matches(&matches))
-        .map_err(|error| Failed::wrong(super::without_secrets(&error).trim_end()))?;
-    let locks = locks::wanted(settings).map_err(|error| Failed::wrong(format!("error: {error}")))?;
+        .and_then(|matches| JobDefinition::from_arg_matches(&matches))
+        .map_err(|error| CliError::usage(super::without_secrets(&error).trim_end()))?;
+    let locks = locks::lock_specs(settings).map_err(|error| CliError::usage(format!("error: {error}")))?;
     Ok(definition.into_options(locks, settings.iter().any(|setting| setting.is("ttl"))))
 }
 
-fn keys_of<V: JobVerb>() -> impl Iterator<Item = &'static JobKey> {
+fn keys_of<V: JobCommand>() -> impl Iterator<Item = &'static JobKey> {
     KEYS.iter().filter(|key| V::takes(&key.name))
 }
 
-impl<V: JobVerb> Args for Job<V> {
+impl<V: JobCommand> Args for JobArgs<V> {
     fn augment_args(command: Command) -> Command {
         let file = Arg::new("file")
             .short('f')
@@ -104,7 +104,7 @@ impl<V: JobVerb> Args for Job<V> {
     }
 }
 
-impl<V: JobVerb> FromArgMatches for Job<V> {
+impl<V: JobCommand> FromArgMatches for JobArgs<V> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let mut flags = Vec::new();
         for key in
@@ -112,15 +112,15 @@ impl<V: JobVerb> FromArgMatches for Job<V> {
         {
             let places = matches.indices_of(key.id()).into_iter().flatten();
             let values = matches.get_raw(key.id()).into_iter().flatten();
-            flags.extend(places.zip(values.map(|value| Setting::of_flag(key, value))));
+            flags.extend(places.zip(values.map(|value| JobSetting::of_flag(key, value))));
         }
         flags.sort_by_key(|(place, _)| *place);
         let path = |id| matches.try_get_one::<PathBuf>(id).ok().flatten().cloned();
-        Ok(Job {
+        Ok(JobArgs {
             file: path("file"),
             env_file: path("env_file"),
             flags: flags.into_iter().map(|(_, flag)| flag).collect(),
-            verb: PhantomData,
+            command: PhantomData,
         })
     }
 
@@ -129,8 +129,8 @@ impl<V: JobVerb> FromArgMatches for Job<V> {
     }
 }
 
-impl From<Problems> for Failed {
-    fn from(problems: Problems) -> Failed {
-        Failed::wrong(problems.to_string())
+impl From<ConfigError> for CliError {
+    fn from(problems: ConfigError) -> CliError {
+        CliError::usage(problems.to_string())
     }
 }

@@ -6,14 +6,14 @@ use clap::Command;
 use clap::builder::Resettable::Reset;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-use super::JobVerb;
+use super::JobCommand;
 use super::keys::{self, JobKey, KEYS};
 use super::locks::is_name;
-use super::setting::{Setting, conflicts};
+use super::setting::{JobSetting, conflicts};
 use crate::config::JobFile;
-use crate::hold::{Options, Stop, checks};
+use crate::hold::{HoldError, HoldOptions, checks};
 
-pub(super) fn of_settings<V: JobVerb>(file: &mut JobFile, settings: &[Setting]) {
+pub(super) fn check_settings<V: JobCommand>(file: &mut JobFile, settings: &[JobSetting]) {
     // A key with a problem of its own gives no setting, but it isn't missing.
     let is_given =
         |key: &JobKey| file.place(&key.name).is_some() || settings.iter().any(|one| one.is(&key.name));
@@ -36,20 +36,20 @@ pub(super) fn of_settings<V: JobVerb>(file: &mut JobFile, settings: &[Setting]) 
         .iter()
         .filter(|one| one.at.is_some() && !one.is("command"))
     {
-        let for_clap = for_clap(&mut parser, setting, settings);
-        for message in for_clap.into_iter().chain(for_hold(setting)) {
+        let for_clap = clap_problem(&mut parser, setting, settings);
+        for message in for_clap.into_iter().chain(hold_problem(setting)) {
             file.problem(setting.at, message);
         }
     }
     for (at, message) in conflicts(settings) {
         file.problem(at, message);
     }
-    of_names(file, settings);
+    check_names(file, settings);
 }
 
 /// What needs all options together. A problem of flags alone is left to `hold`.
-pub(super) fn of_options(file: &mut JobFile, settings: &[Setting], options: &Options) {
-    let mut report = |names: &[&str], check: fn(&Options) -> Result<(), Stop>| {
+pub(super) fn check_options(file: &mut JobFile, settings: &[JobSetting], options: &HoldOptions) {
+    let mut report = |names: &[&str], check: fn(&HoldOptions) -> Result<(), HoldError>| {
         let place = |name: &&str| settings.iter().find(|one| one.is(name))?.at;
         if let Some(at) = names.iter().find_map(place)
             && let Err(stop) = check(options)
@@ -63,7 +63,7 @@ pub(super) fn of_options(file: &mut JobFile, settings: &[Setting], options: &Opt
 }
 
 /// clap reads the setting alone. It then finds a wrong value, or names the flags that this one needs.
-fn for_clap(parser: &mut Command, setting: &Setting, all: &[Setting]) -> Option<String> {
+fn clap_problem(parser: &mut Command, setting: &JobSetting, all: &[JobSetting]) -> Option<String> {
     let error = parser.try_get_matches_from_mut([setting.word()]).err()?;
     match (error.kind(), error.get(ContextKind::InvalidArg)) {
         (ErrorKind::MissingRequiredArgument, Some(ContextValue::Strings(flags))) => {
@@ -86,7 +86,7 @@ fn for_clap(parser: &mut Command, setting: &Setting, all: &[Setting]) -> Option<
     }
 }
 
-fn for_hold(setting: &Setting) -> Option<String> {
+fn hold_problem(setting: &JobSetting) -> Option<String> {
     let check = match setting.key.name.as_str() {
         "via" => checks::via,
         "catch" => checks::catch,
@@ -99,7 +99,7 @@ fn for_hold(setting: &Setting) -> Option<String> {
 }
 
 /// A name belongs to the URL before it. But the order of the top-level keys means nothing, also relative to the flags.
-fn of_names(file: &mut JobFile, settings: &[Setting]) {
+fn check_names(file: &mut JobFile, settings: &[JobSetting]) {
     let urls = Vec::from_iter(settings.iter().filter(|one| one.key.is_service()));
     if let [first, _, ..] = urls[..]
         && let Some(name) = settings
@@ -115,7 +115,7 @@ fn of_names(file: &mut JobFile, settings: &[Setting]) {
     if let Some(at) = file.place("lock_name").filter(|_| is_written)
         && (count("name") > 1 || count("lock_name") > 1)
     {
-        let cure = "give each lock an entry, as in lock: [{ url: URL, name: NAME, lock_name: NAME }]";
-        file.problem(Some(at), format!("lock_name at the top is for one lock; {cure}"));
+        let hint = "give each lock an entry, as in lock: [{ url: URL, name: NAME, lock_name: NAME }]";
+        file.problem(Some(at), format!("lock_name at the top is for one lock; {hint}"));
     }
 }

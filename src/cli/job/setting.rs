@@ -4,28 +4,28 @@ use std::ffi::{OsStr, OsString};
 use std::fmt;
 
 use super::keys::{JobKey, KeyShape};
-use crate::config::{At, Placed};
+use crate::config::{FilePosition, PlacedValue};
 
 #[derive(Clone)]
-pub(super) struct Setting {
+pub(super) struct JobSetting {
     pub(super) key: &'static JobKey,
     /// A switch is only there if it is on, and its value means nothing.
     pub(super) value: OsString,
     /// Its place in the job's file. A flag and a default have none.
-    pub(super) at: Option<At>,
+    pub(super) at: Option<FilePosition>,
 }
 
-impl Setting {
-    pub(super) fn of_flag(key: &'static JobKey, value: impl AsRef<OsStr>) -> Setting {
-        Setting {
+impl JobSetting {
+    pub(super) fn of_flag(key: &'static JobKey, value: impl AsRef<OsStr>) -> JobSetting {
+        JobSetting {
             key,
             value: value.as_ref().into(),
             at: None,
         }
     }
 
-    pub(super) fn of_file(key: &'static JobKey, written: Placed<String>) -> Setting {
-        Setting {
+    pub(super) fn of_file(key: &'static JobKey, written: PlacedValue<String>) -> JobSetting {
+        JobSetting {
             key,
             value: written.value.into(),
             at: Some(written.at),
@@ -46,7 +46,7 @@ impl Setting {
         self.text().split('=').next().unwrap_or_default()
     }
 
-    pub(super) fn conflicts_with(&self, other: &Setting) -> bool {
+    pub(super) fn conflicts_with(&self, other: &JobSetting) -> bool {
         self.key.excludes(other.key) || self.acting_key().excludes(other.acting_key())
     }
 
@@ -70,7 +70,7 @@ impl Setting {
 }
 
 /// Its name as the user has written it. A value can be secret, so only one of a few words is shown.
-impl fmt::Display for Setting {
+impl fmt::Display for JobSetting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.at, self.key.shape()) {
             (Some(_), KeyShape::Word(_)) => write!(f, "{}: {}", self.key.name, self.text()),
@@ -82,9 +82,9 @@ impl fmt::Display for Setting {
 }
 
 /// The arguments that give these settings.
-pub(super) fn words(settings: &[Setting]) -> Vec<OsString> {
+pub(super) fn words(settings: &[JobSetting]) -> Vec<OsString> {
     let (command, flags): (Vec<_>, Vec<_>) = settings.iter().partition(|setting| setting.is("command"));
-    let mut words = Vec::from_iter(flags.into_iter().map(Setting::word));
+    let mut words = Vec::from_iter(flags.into_iter().map(JobSetting::word));
     if !command.is_empty() {
         words.push("--".into());
         words.extend(command.into_iter().map(|word| word.value.clone()));
@@ -93,8 +93,8 @@ pub(super) fn words(settings: &[Setting]) -> Vec<OsString> {
 }
 
 /// A message for each two keys that exclude each other, with a place if one of them is in the file.
-pub(super) fn conflicts(settings: &[Setting]) -> impl Iterator<Item = (Option<At>, String)> {
-    let mut firsts: Vec<&Setting> = Vec::new();
+pub(super) fn conflicts(settings: &[JobSetting]) -> impl Iterator<Item = (Option<FilePosition>, String)> {
+    let mut firsts: Vec<&JobSetting> = Vec::new();
     let mut found = Vec::new();
     for setting in settings {
         if firsts.iter().any(|first| first.is(&setting.key.name)) {

@@ -6,28 +6,29 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-use super::Snapshot;
-use super::plan::Plan;
-use crate::base::pause::Pause;
-use crate::cli::failed::Failed;
+use super::LedgerDump;
+use super::plan::ImportPlan;
+use crate::base::backoff::Backoff;
+use crate::cli::error::CliError;
 use crate::marks::ledger::etcd::{
-    self, Agent, EtcdLedger, Event, FORMAT, FORMAT_ALL, FORMAT_FLOORS, NAME_BYTES_MAX, OpenError, Reader,
-    Settings,
+    self, EtcdAgent, EtcdLedger, EtcdLedgerSettings, EtcdOpenError, FORMAT, FORMAT_ALL, FORMAT_FLOORS,
+    NAME_BYTES_MAX, OwnershipEvent, PrefixReader,
 };
 use crate::marks::ledger::{
-    Change, Contents, FloorChange, Ledger, MemoEntries, SettleAfter, StoreError, Whole, change_floors_now,
+    FloorChange, Ledger, LedgerContents, LedgerError, LedgerSnapshot, MarkChange, MetadataEntries,
+    SettleAfter, change_floors_blocking,
 };
-use crate::observe::Progress;
+use crate::observe::ProgressLine;
 
 /// Reads everything at one revision. `None` if the prefix was never used.
-pub(super) fn read(settings: &Settings) -> Result<Option<Snapshot>, Failed> {
-    let _progress = Progress::start("reading the marks from etcd", None);
-    let reader = Reader::open(settings.clone())?;
+pub(super) fn read(settings: &EtcdLedgerSettings) -> Result<Option<LedgerDump>, CliError> {
+    let _progress = ProgressLine::start("reading the marks from etcd", None);
+    let reader = PrefixReader::open(settings.clone())?;
     let view = reader.view().clone();
     let Some(found) = view.found else { return Ok(None) };
     let mut resets = reader.audit_trail(usize::MAX)?;
     resets.reverse();
-    let contents = Contents {
+    let contents = LedgerContents {
         marks: reader.scan("", None, usize::MAX)?.into_iter().collect(),
         resets,
         found,
@@ -45,14 +46,14 @@ pub(super) fn read(settings: &Settings) -> Result<Option<Snapshot>, Failed> {
         details.push(("active", "all".into()));
     }
     let floors = reader.floors()?;
-    Ok(Some(Snapshot {
+    Ok(Some(LedgerDump {
         format: match (reader.are_all_active(), floors.is_empty()) {
             (true, _) => FORMAT_ALL,
             (false, true) => FORMAT,
             (false, false) => FORMAT_FLOORS,
         },
-        whole: Whole { contents, floors },
-        memos: reader.memos()?,
+        snapshot: LedgerSnapshot { contents, floors },
+        metadata_lists: reader.metadata_entries()?,
         owner: view.owner,
         details,
     }))
@@ -60,44 +61,48 @@ pub(super) fn read(settings: &Settings) -> Result<Option<Snapshot>, Failed> {
 
 /// Becomes the owner of the prefix like an instance, so that no gate runs meanwhile, and gives the ownership
 /// up at the end. That turns a prefix with `store.active: all` back; the next gate turns it again.
-pub(super) fn import(settings: &Settings, offered: &Whole, memos: &MemoEntries) -> Result<Plan, Failed> {
-    check_names(&offered.contents)?;
-    let snapshot = read(settings)?;
-    if let Some(owner) = snapshot.as_ref().and_then(|snapshot| snapshot.owner.as_ref()) {
-        return Err(owned(owner));
+pub(super) fn import(
+    settings: &EtcdLedgerSettings,
+    imported: &LedgerSnapshot,
+    metadata_lists: &MetadataEntries,
+) -> Result<ImportPlan, CliError> {
+    check_names(&imported.contents)?;
+    let dump = read(settings)?;
+    if let Some(owner) = dump.as_ref().and_then(|dump| dump.owner.as_ref()) {
+        return Err(owned_error(owner));
     }
     // A store that can't take the export is refused before it is owned, so its marker stays as it is.
-    let held = snapshot.map(|snapshot| snapshot.whole).unwrap_or_default();
-    let marker = Plan::new(&held, offered)?.marker;
-    let settings = Settings {
+    let existing = dump.map(|dump| dump.snapshot).unwrap_or_default();
+    let marker = ImportPlan::new(&existing, imported)?.marker;
+    let settings = EtcdLedgerSettings {
         // If this process is killed, the next owner has to wait as long as after the import.
         settle_after: SettleAfter::new(marker.settle_after),
         instance: format!("fencegate store import, {}", settings.instance),
         ..settings.clone()
     };
     let (sender, events) = unbounded_channel();
-    let agent = Agent::start(settings, Arc::new(|_| ()), sender)?;
-    let (ledger, held) = wait_for_ownership(&agent, events)?;
-    let plan = Plan::new(&held, offered)?;
+    let agent = EtcdAgent::start(settings, Arc::new(|_| ()), sender)?;
+    let (ledger, existing) = wait_for_ownership(&agent, events)?;
+    let plan = ImportPlan::new(&existing, imported)?;
     // The floors come last. A repeated import would otherwise lift the missing marks to them.
     let written = write(&ledger, &plan.changes).and_then(|()| match plan.floors.is_empty() {
         true => Ok(()),
-        false => change_floors_now(&*ledger, FloorChange::raising(plan.floors.clone())),
+        false => change_floors_blocking(&*ledger, FloorChange::raising(plan.floors.clone())),
     });
-    let add_memos = |()| {
+    let add_metadata_lists = |()| {
         agent
-            .memos()
-            .add(memos)
-            .map_err(|error| StoreError::Failed(error.to_string()))
+            .metadata()
+            .add(metadata_lists)
+            .map_err(|error| LedgerError::Failed(error.to_string()))
     };
-    if let Err(error) = written.and_then(add_memos) {
+    if let Err(error) = written.and_then(add_metadata_lists) {
         let _unclean_anyway = ledger.close(false);
-        return Err(Failed::now(format!(
+        return Err(CliError::runtime(format!(
             "not everything was imported: {error}; start no gate before a new import has succeeded"
         )));
     }
     ledger.close(plan.marker.clean).map_err(|error| {
-        Failed::now(format!(
+        CliError::runtime(format!(
             "all marks were imported, but the ownership could not be given up, so the next start waits: {error}"
         ))
     })?;
@@ -105,7 +110,7 @@ pub(super) fn import(settings: &Settings, offered: &Whole, memos: &MemoEntries) 
 }
 
 /// Makes the prefix belong to the cluster that answers now.
-pub(super) fn adopt(settings: &Settings, reason: &str) -> Result<String, Failed> {
+pub(super) fn adopt(settings: &EtcdLedgerSettings, reason: &str) -> Result<String, CliError> {
     let adopted = etcd::adopt(settings.clone(), reason, &settings.instance)?;
     let before = adopted
         .from
@@ -118,10 +123,10 @@ pub(super) fn adopt(settings: &Settings, reason: &str) -> Result<String, Failed>
 }
 
 /// A name that is too long is refused before anything is written.
-fn check_names(offered: &Contents) -> Result<(), Failed> {
-    let resets = offered.resets.iter().map(|entry| &entry.name);
-    match offered.marks.keys().chain(resets).map(String::len).max() {
-        Some(longest) if longest > NAME_BYTES_MAX => Err(Failed::now(format!(
+fn check_names(imported: &LedgerContents) -> Result<(), CliError> {
+    let resets = imported.resets.iter().map(|entry| &entry.name);
+    match imported.marks.keys().chain(resets).map(String::len).max() {
+        Some(longest) if longest > NAME_BYTES_MAX => Err(CliError::runtime(format!(
             "nothing was changed: a resource's name has {longest} bytes, and etcd takes {NAME_BYTES_MAX} at most"
         ))),
         Some(_) | None => Ok(()),
@@ -130,86 +135,86 @@ fn check_names(offered: &Contents) -> Result<(), Failed> {
 
 /// Waits until this process owns the prefix, and gives what the prefix holds then.
 fn wait_for_ownership(
-    agent: &Agent,
-    mut events: UnboundedReceiver<Event>,
-) -> Result<(Arc<EtcdLedger>, Whole), Failed> {
-    let _progress = Progress::start("taking over the marks in etcd", None);
+    agent: &EtcdAgent,
+    mut events: UnboundedReceiver<OwnershipEvent>,
+) -> Result<(Arc<EtcdLedger>, LedgerSnapshot), CliError> {
+    let _progress = ProgressLine::start("taking over the marks in etcd", None);
     let event = async { tokio::time::timeout(ELECTION_TIMEOUT, events.recv()).await };
     let why = match crate::cli::runtime()?.block_on(event) {
-        Ok(Some(Event::Elected {
+        Ok(Some(OwnershipEvent::Elected {
             ledger, marks, found, ..
         })) => {
             let resets = ledger.audit_trail(usize::MAX);
-            let mut resets = resets.map_err(|error| Failed::now(error.to_string()))?;
+            let mut resets = resets.map_err(|error| CliError::runtime(error.to_string()))?;
             resets.reverse();
-            let contents = Contents {
+            let contents = LedgerContents {
                 marks: marks.into_iter().collect(),
                 resets,
                 found,
             };
             let floors = ledger.floors();
-            return Ok((ledger, Whole { contents, floors }));
+            return Ok((ledger, LedgerSnapshot { contents, floors }));
         }
-        Ok(Some(Event::Fatal(error))) => return Err(error.into()),
-        Ok(Some(Event::Ended(why))) => why,
-        Ok(Some(Event::Lapsed | Event::Regained) | None) | Err(_) => {
+        Ok(Some(OwnershipEvent::Fatal(error))) => return Err(error.into()),
+        Ok(Some(OwnershipEvent::Ended(why))) => why,
+        Ok(Some(OwnershipEvent::Lapsed | OwnershipEvent::Regained) | None) | Err(_) => {
             let status = agent.status();
             let why = status.history.or(status.unreachable);
             match (why.or_else(|| agent.why_standing_by()), status.owner) {
                 (Some(why), _) => why,
-                (None, Some(owner)) => return Err(owned(&owner)),
+                (None, Some(owner)) => return Err(owned_error(&owner)),
                 (None, None) => "etcd doesn't let this process own the prefix".into(),
             }
         }
     };
-    Err(Failed::now(format!("nothing was changed: {why}")))
+    Err(CliError::runtime(format!("nothing was changed: {why}")))
 }
 
 /// Makes all changes durable. Raises are sent again for a while if etcd doesn't answer, as a gate does. Notes
 /// for the audit trail are sent once: nothing shows whether the first attempt has succeeded, and the next
 /// import looks for them.
-fn write(ledger: &EtcdLedger, changes: &[Change]) -> Result<(), StoreError> {
-    let is_raise = |change: &Change| matches!(change, Change::Raise { .. });
-    let (raises, notes): (Vec<Change>, Vec<Change>) = changes.iter().cloned().partition(is_raise);
+fn write(ledger: &EtcdLedger, changes: &[MarkChange]) -> Result<(), LedgerError> {
+    let is_raise = |change: &MarkChange| matches!(change, MarkChange::Raise { .. });
+    let (raises, notes): (Vec<MarkChange>, Vec<MarkChange>) = changes.iter().cloned().partition(is_raise);
     let deadline = Instant::now() + RETRY_TIMEOUT;
-    let progress = Progress::start("saving the marks", Some(raises.len()));
-    for part in raises.chunks(AT_ONCE) {
+    let progress = ProgressLine::start("saving the marks", Some(raises.len()));
+    for part in raises.chunks(BATCH_MAX) {
         while let Err(error) = submit(ledger, part) {
             if ledger.over().is_some() || Instant::now() > deadline {
                 return Err(error);
             }
-            std::thread::sleep(Pause::jittered(RETRY_PAUSE));
+            std::thread::sleep(Backoff::jittered(RETRY_PAUSE));
         }
         progress.advance_by(part.len());
     }
-    notes.chunks(AT_ONCE).try_for_each(|part| submit(ledger, part))
+    notes.chunks(BATCH_MAX).try_for_each(|part| submit(ledger, part))
 }
 
 /// Submits the changes together, and waits until all of them are durable.
-fn submit(ledger: &EtcdLedger, changes: &[Change]) -> Result<(), StoreError> {
+fn submit(ledger: &EtcdLedger, changes: &[MarkChange]) -> Result<(), LedgerError> {
     let submitted = changes.iter().map(|change| {
-        let (sender, answer) = channel();
+        let (sender, receiver) = channel();
         ledger.submit(change.clone(), Box::new(move |result| drop(sender.send(result))));
-        answer
+        receiver
     });
-    let answers: Vec<_> = submitted.collect();
-    answers
+    let receivers: Vec<_> = submitted.collect();
+    receivers
         .iter()
-        .try_for_each(|answer| answer.recv().unwrap_or(Err(StoreError::Closed)))
+        .try_for_each(|receiver| receiver.recv().unwrap_or(Err(LedgerError::Closed)))
 }
 
-fn owned(owner: &str) -> Failed {
-    Failed::now(format!(
+fn owned_error(owner: &str) -> CliError {
+    CliError::runtime(format!(
         "nothing was changed: {owner} owns the prefix; stop every gate. If that one is gone already, wait until its \
          lease has run out (owner_ttl)"
     ))
 }
 
-impl From<OpenError> for Failed {
-    fn from(error: OpenError) -> Failed {
+impl From<EtcdOpenError> for CliError {
+    fn from(error: EtcdOpenError) -> CliError {
         match error {
-            OpenError::Settings(_) => Failed::wrong(error.to_string()),
-            other => Failed::now(other.to_string()),
+            EtcdOpenError::Settings(_) => CliError::usage(error.to_string()),
+            other => CliError::runtime(other.to_string()),
         }
     }
 }
@@ -220,4 +225,4 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How many changes wait at the same time: enough to fill transactions, and few enough for the memory.
-const AT_ONCE: usize = 4096;
+const BATCH_MAX: usize = 4096;

@@ -15,40 +15,41 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use self::error::ExportError;
-use self::lines::Lines;
+use self::lines::ExportLineReader;
 use crate::base::time::rfc3339;
 use crate::base::{TokenFormat, hex};
 use crate::decide::rules::NamePattern;
 use crate::marks::ledger::{
-    Audit, AuditEntry, Contents, Floor, Floors, Found, Mark, Memo, MemoEntries, Whole,
+    AuditEntry, Floor, Floors, LedgerContents, LedgerSnapshot, Mark, MetadataEntries, MetadataList,
+    ResetAudit, RunMarker,
 };
-use crate::observe::Progress;
+use crate::observe::ProgressLine;
 
 /// A complete export.
 #[derive(Debug)]
-pub(super) struct Export {
+pub(super) struct LedgerExport {
     /// The kind of the store that it comes from.
     pub(super) kind: String,
     /// The time of the export, for people.
     pub(super) at: String,
-    pub(super) whole: Whole,
-    pub(super) memos: MemoEntries,
+    pub(super) snapshot: LedgerSnapshot,
+    pub(super) metadata_lists: MetadataEntries,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "is", rename_all = "lowercase")]
-enum Line {
-    Export(First),
+enum ExportLine {
+    Export(HeaderLine),
     Floor(FloorLine),
-    Memo(MemoLine),
+    Memo(MetadataLine),
     Mark(MarkLine),
     Reset(ResetLine),
-    End(Last),
+    End(TrailerLine),
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct First {
+struct HeaderLine {
     format: u64,
     version: String,
     kind: String,
@@ -68,8 +69,8 @@ struct FloorLine {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct MemoLine {
-    name: Memo,
+struct MetadataLine {
+    name: MetadataList,
     entry: Value,
 }
 
@@ -97,7 +98,7 @@ struct ResetLine {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Last {
+struct TrailerLine {
     marks: usize,
     resets: usize,
     /// Only an export with floors has it.
@@ -111,16 +112,16 @@ pub(super) fn write(
     out: &mut dyn Write,
     kind: &str,
     at_ms: u64,
-    Whole { contents, floors }: &Whole,
-    memos: &MemoEntries,
+    LedgerSnapshot { contents, floors }: &LedgerSnapshot,
+    metadata_lists: &MetadataEntries,
 ) -> io::Result<()> {
-    let Contents { marks, resets, found } = contents;
-    let first = Line::Export(First {
-        format: match (memos.is_empty(), floors.is_empty()) {
+    let LedgerContents { marks, resets, found } = contents;
+    let first = ExportLine::Export(HeaderLine {
+        format: match (metadata_lists.is_empty(), floors.is_empty()) {
             (true, true) => FORMAT,
             (true, false) => FORMAT_FLOORS,
-            (false, _) if memos.contains_key(&Memo::Id) => FORMAT_ID,
-            (false, _) => FORMAT_MEMOS,
+            (false, _) if metadata_lists.contains_key(&MetadataList::Id) => FORMAT_ID,
+            (false, _) => FORMAT_METADATA,
         },
         version: env!("CARGO_PKG_VERSION").into(),
         kind: kind.into(),
@@ -128,25 +129,28 @@ pub(super) fn write(
         settle_after_ms: u64::try_from(found.settle_after.as_millis()).unwrap_or(u64::MAX),
         at: rfc3339(at_ms),
     });
-    let marks_and_resets = marks.iter().map(Line::mark).chain(resets.iter().map(Line::reset));
+    let marks_and_resets = marks
+        .iter()
+        .map(ExportLine::mark)
+        .chain(resets.iter().map(ExportLine::reset));
     let mut sum = Context::new(&SHA256);
-    let progress = Progress::start("writing the export", Some(marks.len() + resets.len()));
-    let head = std::iter::once(first).chain(floors.all().iter().map(Line::floor));
-    let memos = memos.iter().flat_map(|(&name, entries)| {
+    let progress = ProgressLine::start("writing the export", Some(marks.len() + resets.len()));
+    let head = std::iter::once(first).chain(floors.all().iter().map(ExportLine::floor));
+    let metadata_lists = metadata_lists.iter().flat_map(|(&name, entries)| {
         entries
             .iter()
             .cloned()
-            .map(move |entry| Line::Memo(MemoLine { name, entry }))
+            .map(move |entry| ExportLine::Memo(MetadataLine { name, entry }))
     });
     for line in head
-        .chain(memos)
+        .chain(metadata_lists)
         .chain(marks_and_resets.inspect(|_| progress.advance()))
     {
         let text = line.text()?;
         sum.update(&text);
         out.write_all(&text)?;
     }
-    let last = Line::End(Last {
+    let last = ExportLine::End(TrailerLine {
         marks: marks.len(),
         resets: resets.len(),
         floors: count(floors),
@@ -160,9 +164,9 @@ fn count(floors: &Floors) -> Option<usize> {
     (!floors.is_empty()).then_some(floors.all().len())
 }
 
-impl Line {
-    fn floor(Floor { pattern, mark }: &Floor) -> Line {
-        Line::Floor(FloorLine {
+impl ExportLine {
+    fn floor(Floor { pattern, mark }: &Floor) -> ExportLine {
+        ExportLine::Floor(FloorLine {
             pattern: pattern.to_string(),
             token: mark.format.show(mark.token).to_string(),
             format: mark.format.as_str().into(),
@@ -170,8 +174,8 @@ impl Line {
         })
     }
 
-    fn mark((name, mark): (&String, &Mark)) -> Line {
-        Line::Mark(MarkLine {
+    fn mark((name, mark): (&String, &Mark)) -> ExportLine {
+        ExportLine::Mark(MarkLine {
             resource: name.clone(),
             token: mark.format.show(mark.token).to_string(),
             format: mark.format.as_str().into(),
@@ -179,9 +183,9 @@ impl Line {
         })
     }
 
-    fn reset(entry: &AuditEntry) -> Line {
+    fn reset(entry: &AuditEntry) -> ExportLine {
         let AuditEntry { mark, audit, .. } = entry;
-        Line::Reset(ResetLine {
+        ExportLine::Reset(ResetLine {
             sequence: entry.sequence,
             resource: entry.name.clone(),
             token: mark.format.show(mark.token).to_string(),
@@ -204,30 +208,32 @@ impl Line {
 ///
 /// # Errors
 /// The number of the first wrong line, and what is wrong with it.
-pub(super) fn read(input: impl BufRead) -> Result<Export, (usize, ExportError)> {
-    let mut lines = Lines::of(input).map_err(|wrong| (1, wrong))?;
-    read_lines(&mut lines).map_err(|wrong| (lines.number, wrong))
+pub(super) fn read(input: impl BufRead) -> Result<LedgerExport, (usize, ExportError)> {
+    let mut lines = ExportLineReader::of(input).map_err(|error| (1, error))?;
+    read_lines(&mut lines).map_err(|error| (lines.number, error))
 }
 
-fn read_lines(lines: &mut Lines<impl BufRead>) -> Result<Export, ExportError> {
+fn read_lines(lines: &mut ExportLineReader<impl BufRead>) -> Result<LedgerExport, ExportError> {
     let (mut export, format) = read_first(lines.next()?)?;
-    let Whole { contents, floors } = &mut export.whole;
-    let progress = Progress::start("reading the export", None);
+    let LedgerSnapshot { contents, floors } = &mut export.snapshot;
+    let progress = ProgressLine::start("reading the export", None);
     loop {
         progress.advance();
         match serde_json::from_slice(lines.next()?)? {
-            Line::Floor(line) if format >= FORMAT_FLOORS => add_floor(floors, &line)?,
-            Line::Floor(_) => return Err(ExportError::UnexpectedFloor),
-            Line::Memo(line) if format >= FORMAT_MEMOS => {
-                export.memos.entry(line.name).or_default().push(line.entry)
-            }
-            Line::Memo(_) => return Err(ExportError::UnexpectedMemo { format }),
-            Line::Mark(line) => add_mark(contents, line)?,
-            Line::Reset(line) => add_reset(contents, line)?,
-            Line::Export(_) => {
+            ExportLine::Floor(line) if format >= FORMAT_FLOORS => add_floor(floors, &line)?,
+            ExportLine::Floor(_) => return Err(ExportError::UnexpectedFloor),
+            ExportLine::Memo(line) if format >= FORMAT_METADATA => export
+                .metadata_lists
+                .entry(line.name)
+                .or_default()
+                .push(line.entry),
+            ExportLine::Memo(_) => return Err(ExportError::UnexpectedMetadata { format }),
+            ExportLine::Mark(line) => add_mark(contents, line)?,
+            ExportLine::Reset(line) => add_reset(contents, line)?,
+            ExportLine::Export(_) => {
                 return Err(ExportError::SecondExport);
             }
-            Line::End(last) => {
+            ExportLine::End(last) => {
                 if (last.marks, last.resets) != (contents.marks.len(), contents.resets.len())
                     || last.floors != count(floors)
                     || !lines.sums().any(|sum| hex(sum.finish().as_ref()) == last.sha256)
@@ -242,7 +248,7 @@ fn read_lines(lines: &mut Lines<impl BufRead>) -> Result<Export, ExportError> {
 }
 
 /// The export so far, and its format.
-fn read_first(text: &[u8]) -> Result<(Export, u64), ExportError> {
+fn read_first(text: &[u8]) -> Result<(LedgerExport, u64), ExportError> {
     // Another version may have other members, so the version is compared before they are read.
     let value: Value = serde_json::from_slice(text)?;
     if let Some(format) = value["format"].as_u64()
@@ -250,17 +256,17 @@ fn read_first(text: &[u8]) -> Result<(Export, u64), ExportError> {
     {
         return Err(ExportError::UnknownFormat { format });
     }
-    let Line::Export(first) = serde_json::from_slice(text)? else {
+    let ExportLine::Export(first) = serde_json::from_slice(text)? else {
         return Err(ExportError::NoFirstLine);
     };
-    let mut whole = Whole::default();
-    whole.contents.found = Found {
+    let mut snapshot = LedgerSnapshot::default();
+    snapshot.contents.found = RunMarker {
         clean: first.clean,
         settle_after: Duration::from_millis(first.settle_after_ms),
     };
-    let export = Export {
-        whole,
-        memos: MemoEntries::new(),
+    let export = LedgerExport {
+        snapshot,
+        metadata_lists: MetadataEntries::new(),
         kind: first.kind,
         at: first.at,
     };
@@ -274,14 +280,14 @@ fn add_floor(floors: &mut Floors, line: &FloorLine) -> Result<(), ExportError> {
         mark: mark(&line.token, &line.format, line.raised_at_ms)?,
     };
     let last = floors.all().last();
-    if last.is_some_and(|last| last.place() >= floor.place()) {
+    if last.is_some_and(|last| last.sort_key() >= floor.sort_key()) {
         return Err(ExportError::UnsortedFloors);
     }
     floors.raise(&floor);
     Ok(())
 }
 
-fn add_mark(contents: &mut Contents, line: MarkLine) -> Result<(), ExportError> {
+fn add_mark(contents: &mut LedgerContents, line: MarkLine) -> Result<(), ExportError> {
     if !contents.resets.is_empty() {
         return Err(ExportError::MarkAfterReset);
     }
@@ -294,7 +300,7 @@ fn add_mark(contents: &mut Contents, line: MarkLine) -> Result<(), ExportError> 
     Ok(())
 }
 
-fn add_reset(contents: &mut Contents, line: ResetLine) -> Result<(), ExportError> {
+fn add_reset(contents: &mut LedgerContents, line: ResetLine) -> Result<(), ExportError> {
     let last = contents.resets.last();
     if last.is_some_and(|last| last.sequence >= line.sequence) {
         return Err(ExportError::UnsortedResets);
@@ -303,7 +309,7 @@ fn add_reset(contents: &mut Contents, line: ResetLine) -> Result<(), ExportError
         sequence: line.sequence,
         name: line.resource,
         mark: mark(&line.token, &line.format, line.at_ms)?,
-        audit: Audit {
+        audit: ResetAudit {
             from: line.from,
             reason: line.reason,
             by: line.by,
@@ -335,7 +341,7 @@ const FORMAT: u64 = 1;
 /// The format of an export with floors.
 const FORMAT_FLOORS: u64 = 2;
 /// The format of an export with memos.
-const FORMAT_MEMOS: u64 = 3;
+const FORMAT_METADATA: u64 = 3;
 /// The format of an export of marks that have an id.
 const FORMAT_ID: u64 = 4;
 

@@ -4,77 +4,79 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::Path;
 
-use super::location::Location;
+use super::location::LedgerLocation;
 use super::marker_text;
-use crate::cli::failed::Failed;
-use crate::config::Store;
-use crate::gate::Config;
-use crate::marks::ledger::{Found, FoundId, MarksId, MemoEntries, Whole, WrongMarks};
+use crate::cli::error::CliError;
+use crate::config::LedgerConfig;
+use crate::gate::GateConfig;
+use crate::marks::ledger::{FoundId, LedgerSnapshot, MarksId, MarksIdError, MetadataEntries, RunMarker};
 
 /// Gives existing marks the configured id, or else a new one. Gates may run meanwhile.
-pub(super) fn identify(location: &Location, configured: Option<&MarksId>) -> Result<String, Failed> {
+pub(super) fn identify(location: &LedgerLocation, configured: Option<&MarksId>) -> Result<String, CliError> {
     if location.id()? == FoundId::NoMarks {
-        return Err(Failed::now(format!(
+        return Err(CliError::runtime(format!(
             "{location}: there are no marks here; look at `store` in the configuration, or begin anew with `fencegate store create`"
         )));
     }
     let id = configured.cloned().map_or_else(random, Ok)?;
-    let held = id.give_to(&location.memos()?)?;
-    if let Location::File(folder) = location {
+    let existing = id.assign(&location.metadata_lists()?)?;
+    if let LedgerLocation::File(folder) = location {
         leave_to_owner(folder);
     }
-    let mut text = format!("{location}: the marks have the id {held}");
+    let mut text = format!("{location}: the marks have the id {existing}");
     match configured {
-        Some(id) => id.check(FoundId::Id(held)).map_err(refusal(location))?,
-        None => text += &format!("\nAdd this key under `store` for each gate, and restart it:\n  id: {held}"),
+        Some(id) => id.check(FoundId::Id(existing)).map_err(refusal(location))?,
+        None => {
+            text += &format!("\nAdd this key under `store` for each gate, and restart it:\n  id: {existing}")
+        }
     }
     Ok(text)
 }
 
 /// Makes empty marks with an id. Writes of the gate that had the lost marks may be under way, so the next start waits.
-pub(super) fn create(location: &Location, config: &Config) -> Result<String, Failed> {
+pub(super) fn create(location: &LedgerLocation, config: &GateConfig) -> Result<String, CliError> {
     // Empty marks without an id may be left from a run of this command that was killed.
-    if let Some(held) = location.read()?
-        && !(held.whole.contents.marks.is_empty()
-            && held.whole.floors.is_empty()
-            && MarksId::among(&held.memos).is_none())
+    if let Some(existing) = location.read()?
+        && !(existing.snapshot.contents.marks.is_empty()
+            && existing.snapshot.floors.is_empty()
+            && MarksId::find_in(&existing.metadata_lists).is_none())
     {
-        return Err(Failed::now(format!(
+        return Err(CliError::runtime(format!(
             "{location}: nothing was changed, because there are marks here already. To give them an id, run `fencegate store identify`"
         )));
     }
-    let mut empty = Whole::default();
-    empty.contents.found = Found {
+    let mut empty = LedgerSnapshot::default();
+    empty.contents.found = RunMarker {
         clean: false,
         settle_after: match &config.store {
-            Store::Etcd(etcd) => config.settle_after_max().saturating_add(etcd.owner_ttl),
-            Store::File { .. } | Store::Memory => config.settle_after_max(),
+            LedgerConfig::Etcd(etcd) => config.settle_after_max().saturating_add(etcd.owner_ttl),
+            LedgerConfig::File { .. } | LedgerConfig::Memory => config.settle_after_max(),
         },
     };
-    let marker = location.import(&empty, &MemoEntries::new())?.marker;
+    let marker = location.import(&empty, &MetadataEntries::new())?.marker;
     let identified = identify(location, config.marks_id().map(MarksId::new).as_ref())?;
     Ok(format!("made empty marks; {}\n{identified}", marker_text(marker)))
 }
 
 /// Refuses the export of other marks than those here, or than those of the configuration.
 pub(super) fn check_import(
-    location: &Location,
+    location: &LedgerLocation,
     configured: Option<&MarksId>,
-    offered: &MemoEntries,
-) -> Result<(), Failed> {
-    let held = match location.id()? {
-        FoundId::Id(held) => Some(held),
+    imported: &MetadataEntries,
+) -> Result<(), CliError> {
+    let existing = match location.id()? {
+        FoundId::Id(existing) => Some(existing),
         FoundId::NoMarks | FoundId::NoId => None,
     };
-    if let Some((id, held)) = configured.zip(held.clone()) {
-        id.check(FoundId::Id(held)).map_err(refusal(location))?;
+    if let Some((id, existing)) = configured.zip(existing.clone()) {
+        id.check(FoundId::Id(existing)).map_err(refusal(location))?;
     }
-    match (MarksId::among(offered), held.as_ref().or(configured)) {
-        (Some(offered), Some(wanted)) if offered != *wanted => Err(Failed::now(format!(
-            "{location}: nothing was changed, because the export has the id {offered}, and not {wanted}. To unite \
+    match (MarksId::find_in(imported), existing.as_ref().or(configured)) {
+        (Some(imported), Some(wanted)) if imported != *wanted => Err(CliError::runtime(format!(
+            "{location}: nothing was changed, because the export has the id {imported}, and not {wanted}. To unite \
              two gates' marks, export them with --without-memos"
         ))),
-        (None, Some(_)) if held.is_none() => {
+        (None, Some(_)) if existing.is_none() => {
             eprintln!("the export has no id; after the import, run: fencegate store identify -c FILE");
             Ok(())
         }
@@ -83,7 +85,7 @@ pub(super) fn check_import(
 }
 
 /// The id for a new configuration with this folder. Marks that are there already keep theirs.
-pub(in crate::cli) fn id_for(folder: &Path) -> Result<MarksId, Failed> {
+pub(in crate::cli) fn id_for(folder: &Path) -> Result<MarksId, CliError> {
     match FoundId::in_folder(folder)? {
         FoundId::Id(id) => Ok(id),
         FoundId::NoMarks | FoundId::NoId => random(),
@@ -91,10 +93,10 @@ pub(in crate::cli) fn id_for(folder: &Path) -> Result<MarksId, Failed> {
 }
 
 /// Makes the marks of a new configuration, unless there are some, and gives them the id. The first start doesn't wait.
-pub(in crate::cli) fn prepare(folder: &Path, id: &MarksId) -> Result<(), Failed> {
-    let location = Location::File(folder.to_owned());
+pub(in crate::cli) fn prepare(folder: &Path, id: &MarksId) -> Result<(), CliError> {
+    let location = LedgerLocation::File(folder.to_owned());
     if location.id()? == FoundId::NoMarks {
-        location.import(&Whole::default(), &MemoEntries::new())?;
+        location.import(&LedgerSnapshot::default(), &MetadataEntries::new())?;
     }
     identify(&location, Some(id)).map(drop)
 }
@@ -114,10 +116,11 @@ fn leave_to_owner(folder: &Path) {
     }
 }
 
-fn random() -> Result<MarksId, Failed> {
-    MarksId::random().map_err(|error| Failed::now(format!("the system gives no random number: {error}")))
+fn random() -> Result<MarksId, CliError> {
+    MarksId::random()
+        .map_err(|error| CliError::runtime(format!("the system gives no random number: {error}")))
 }
 
-fn refusal(location: &Location) -> impl FnOnce(WrongMarks) -> Failed {
-    move |wrong| Failed::now(format!("{location}: {wrong}"))
+fn refusal(location: &LedgerLocation) -> impl FnOnce(MarksIdError) -> CliError {
+    move |wrong| CliError::runtime(format!("{location}: {wrong}"))
 }

@@ -3,34 +3,40 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use super::plan::Plan;
-use super::{Snapshot, etcd};
-use crate::cli::failed::Failed;
-use crate::cli::text::plain;
-use crate::config::Store;
-use crate::gate::Config;
-use crate::marks::ledger::etcd::{Reader, Settings, memos_of};
-use crate::marks::ledger::file::{Offline, OpenError};
-use crate::marks::ledger::{FoundId, MarksId, Memo, MemoEntries, MemoError, Memos, SettleAfter, Whole};
+use super::plan::ImportPlan;
+use super::{LedgerDump, etcd};
+use crate::cli::error::CliError;
+use crate::cli::text::escape_controls;
+use crate::config::LedgerConfig;
+use crate::gate::GateConfig;
+use crate::marks::ledger::etcd::{EtcdLedgerSettings, PrefixReader, open_metadata};
+use crate::marks::ledger::file::{FileOpenError, OfflineLedger};
+use crate::marks::ledger::{
+    FoundId, LedgerSnapshot, MarksId, MetadataEntries, MetadataError, MetadataList, MetadataStore,
+    SettleAfter,
+};
 use crate::server;
 
 /// Where the marks are.
-pub(super) enum Location {
+pub(super) enum LedgerLocation {
     /// In a folder of this machine.
     File(PathBuf),
     /// In etcd.
-    Etcd(Box<Settings>),
+    Etcd(Box<EtcdLedgerSettings>),
 }
 
-impl Location {
-    pub(super) fn of(config: &Config) -> Result<Location, Failed> {
+impl LedgerLocation {
+    pub(super) fn of(config: &GateConfig) -> Result<LedgerLocation, CliError> {
         match &config.store {
-            Store::File { path } => Ok(Location::File(path.clone())),
-            Store::Etcd(store) => {
+            LedgerConfig::File { path } => Ok(LedgerLocation::File(path.clone())),
+            LedgerConfig::Etcd(store) => {
                 let settle_after = SettleAfter::new(config.settle_after_max());
-                Ok(Location::Etcd(Box::new(server::settings(store, settle_after))))
+                Ok(LedgerLocation::Etcd(Box::new(server::settings(
+                    store,
+                    settle_after,
+                ))))
             }
-            Store::Memory => Err(Failed::wrong(
+            LedgerConfig::Memory => Err(CliError::usage(
                 "store: the marks of kind memory are lost when the gate stops; ask the running gate: fencegate fences list",
             )),
         }
@@ -38,33 +44,35 @@ impl Location {
 
     pub(super) fn kind(&self) -> &'static str {
         match self {
-            Location::File(_) => "file",
-            Location::Etcd(_) => "etcd",
+            LedgerLocation::File(_) => "file",
+            LedgerLocation::Etcd(_) => "etcd",
         }
     }
 
     pub(super) fn place(&self) -> String {
         match self {
-            Location::File(path) => {
+            LedgerLocation::File(path) => {
                 let absolute = std::path::absolute(path);
                 absolute.as_ref().unwrap_or(path).display().to_string()
             }
-            Location::Etcd(settings) => format!("{} at {}", settings.prefix, settings.endpoints.join(", ")),
+            LedgerLocation::Etcd(settings) => {
+                format!("{} at {}", settings.prefix, settings.endpoints.join(", "))
+            }
         }
     }
 
     /// Reads the complete store, and changes nothing. `None` if no gate has ever kept marks here.
-    pub(super) fn read(&self) -> Result<Option<Snapshot>, Failed> {
+    pub(super) fn read(&self) -> Result<Option<LedgerDump>, CliError> {
         let path = match self {
-            Location::File(path) => path,
-            Location::Etcd(settings) => return etcd::read(settings),
+            LedgerLocation::File(path) => path,
+            LedgerLocation::Etcd(settings) => return etcd::read(settings),
         };
-        match Offline::look_at_all(path) {
-            Err(OpenError::Absent { .. }) => Ok(None),
+        match OfflineLedger::read_snapshot(path) {
+            Err(FileOpenError::Absent { .. }) => Ok(None),
             Err(error) => Err(error.into()),
-            Ok((whole, format)) => Ok(Some(Snapshot {
-                whole,
-                memos: Memos::in_folder(path).all()?,
+            Ok((snapshot, format)) => Ok(Some(LedgerDump {
+                snapshot,
+                metadata_lists: MetadataStore::in_folder(path).all()?,
                 format,
                 owner: None,
                 details: Vec::new(),
@@ -73,61 +81,65 @@ impl Location {
     }
 
     /// Reads the complete store. It is an error if there is none.
-    pub(super) fn read_existing(&self) -> Result<Snapshot, Failed> {
+    pub(super) fn read_existing(&self) -> Result<LedgerDump, CliError> {
         self.read()?.ok_or_else(|| {
-            Failed::now(format!(
+            CliError::runtime(format!(
                 "{self}: no gate has ever kept marks here; look at `store` in the configuration"
             ))
         })
     }
 
     /// The id of the marks. A gate may be running.
-    pub(super) fn id(&self) -> Result<FoundId, Failed> {
+    pub(super) fn id(&self) -> Result<FoundId, CliError> {
         let reader = match self {
-            Location::File(path) => return Ok(FoundId::in_folder(path)?),
-            Location::Etcd(settings) => Reader::open(Settings::clone(settings))?,
+            LedgerLocation::File(path) => return Ok(FoundId::in_folder(path)?),
+            LedgerLocation::Etcd(settings) => PrefixReader::open(EtcdLedgerSettings::clone(settings))?,
         };
         Ok(match reader.view().found {
             None => FoundId::NoMarks,
-            Some(_) => FoundId::of(MarksId::among(&reader.memos()?)),
+            Some(_) => FoundId::of(MarksId::find_in(&reader.metadata_entries()?)),
         })
     }
 
-    pub(super) fn memos(&self) -> Result<Memos, Failed> {
+    pub(super) fn metadata_lists(&self) -> Result<MetadataStore, CliError> {
         match self {
-            Location::File(path) => Ok(Memos::in_folder(path)),
-            Location::Etcd(settings) => Ok(memos_of(Settings::clone(settings))?),
+            LedgerLocation::File(path) => Ok(MetadataStore::in_folder(path)),
+            LedgerLocation::Etcd(settings) => Ok(open_metadata(EtcdLedgerSettings::clone(settings))?),
         }
     }
 
     /// Imports the marks, floors, resets and memos, while no gate can use the store.
-    pub(super) fn import(&self, offered: &Whole, memos: &MemoEntries) -> Result<Plan, Failed> {
+    pub(super) fn import(
+        &self,
+        imported: &LedgerSnapshot,
+        metadata_lists: &MetadataEntries,
+    ) -> Result<ImportPlan, CliError> {
         let path = match self {
-            Location::File(path) => path,
-            Location::Etcd(settings) => return etcd::import(settings, offered, memos),
+            LedgerLocation::File(path) => path,
+            LedgerLocation::Etcd(settings) => return etcd::import(settings, imported, metadata_lists),
         };
-        let (store, held) = Offline::open_all(path)?;
-        let plan = Plan::new(&held, offered)?;
-        let mut memos = memos.clone();
-        let id = memos.split_off(&Memo::Id);
-        Memos::in_folder(path).add(&memos)?;
+        let (store, existing) = OfflineLedger::open_with_snapshot(path)?;
+        let plan = ImportPlan::new(&existing, imported)?;
+        let mut metadata_lists = metadata_lists.clone();
+        let id = metadata_lists.split_off(&MetadataList::Id);
+        MetadataStore::in_folder(path).add(&metadata_lists)?;
         store
             .change_all(&plan.changes, &plan.floors, plan.marker)
             .map_err(|error| {
-                Failed::now(format!(
+                CliError::runtime(format!(
                     "it is not known whether the marks were imported: {error}; import them again"
                 ))
             })?;
         // After the marks, so that a gate with `store.id` refuses the folder of an import that was killed.
-        Memos::in_folder(path).add(&id)?;
+        MetadataStore::in_folder(path).add(&id)?;
         Ok(plan)
     }
 
     /// Confirms that the marks in etcd are valid.
-    pub(super) fn adopt(&self, reason: &str) -> Result<String, Failed> {
+    pub(super) fn adopt(&self, reason: &str) -> Result<String, CliError> {
         match self {
-            Location::Etcd(settings) => Ok(format!("{self}: {}", etcd::adopt(settings, reason)?)),
-            Location::File(_) => Err(Failed::wrong(
+            LedgerLocation::Etcd(settings) => Ok(format!("{self}: {}", etcd::adopt(settings, reason)?)),
+            LedgerLocation::File(_) => Err(CliError::usage(
                 "only marks in etcd can be adopted, and these are in a folder",
             )),
         }
@@ -135,22 +147,22 @@ impl Location {
 }
 
 /// For people: the kind and the place.
-impl fmt::Display for Location {
+impl fmt::Display for LedgerLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.kind(), plain(&self.place()))
+        write!(f, "{} {}", self.kind(), escape_controls(&self.place()))
     }
 }
 
-impl From<MemoError> for Failed {
-    fn from(error: MemoError) -> Failed {
-        Failed::now(error.to_string())
+impl From<MetadataError> for CliError {
+    fn from(error: MetadataError) -> CliError {
+        CliError::runtime(error.to_string())
     }
 }
 
-impl From<OpenError> for Failed {
-    fn from(error: OpenError) -> Failed {
-        Failed::now(match error {
-            OpenError::InUse { folder } => format!(
+impl From<FileOpenError> for CliError {
+    fn from(error: FileOpenError) -> CliError {
+        CliError::runtime(match error {
+            FileOpenError::InUse { folder } => format!(
                 "{}: a gate has these marks open; stop it, or ask it: fencegate fences list",
                 folder.display()
             ),

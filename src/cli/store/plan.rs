@@ -3,20 +3,20 @@
 use std::sync::Arc;
 
 use super::marker_text;
-use crate::cli::failed::Failed;
-use crate::cli::text::plain;
-use crate::marks::ledger::{AuditEntry, Change, Contents, Floors, Found, Mark, Whole};
-use crate::observe::Progress;
+use crate::cli::error::CliError;
+use crate::cli::text::escape_controls;
+use crate::marks::ledger::{AuditEntry, Floors, LedgerContents, LedgerSnapshot, Mark, MarkChange, RunMarker};
+use crate::observe::ProgressLine;
 
 /// The changes of an import, and what it leaves as it is.
 #[derive(Debug, Default)]
-pub(super) struct Plan {
+pub(super) struct ImportPlan {
     /// All changes, in their order.
-    pub(super) changes: Vec<Change>,
+    pub(super) changes: Vec<MarkChange>,
     /// The floors that are new or go up.
     pub(super) floors: Floors,
     /// The marker after the import.
-    pub(super) marker: Found,
+    pub(super) marker: RunMarker,
     /// A line for each mark that goes up.
     raised: Vec<String>,
     /// A line for each mark that is higher here.
@@ -27,30 +27,30 @@ pub(super) struct Plan {
     resets_there: usize,
 }
 
-impl Plan {
-    /// `held` is what the store holds, and `offered` is the export.
+impl ImportPlan {
+    /// `existing` is what the store holds, and `imported` is the export.
     ///
     /// # Errors
     /// A resource has tokens of another kind in the store. They can't be compared with those of the export.
-    pub(super) fn new(held: &Whole, offered: &Whole) -> Result<Plan, Failed> {
-        let (held_floors, offered_floors) = (&held.floors, &offered.floors);
-        let (held, offered) = (&held.contents, &offered.contents);
-        let progress = Progress::start("comparing the marks", Some(offered.marks.len()));
-        check_formats(held, offered)?;
-        let mut plan = Plan {
-            marker: marker(held.found, offered.found),
-            ..Plan::default()
+    pub(super) fn new(existing: &LedgerSnapshot, imported: &LedgerSnapshot) -> Result<ImportPlan, CliError> {
+        let (held_floors, offered_floors) = (&existing.floors, &imported.floors);
+        let (existing, imported) = (&existing.contents, &imported.contents);
+        let progress = ProgressLine::start("comparing the marks", Some(imported.marks.len()));
+        check_formats(existing, imported)?;
+        let mut plan = ImportPlan {
+            marker: marker(existing.found, imported.found),
+            ..ImportPlan::default()
         };
-        for (name, mark) in &offered.marks {
+        for (name, mark) in &imported.marks {
             progress.advance();
-            match held.marks.get(name) {
+            match existing.marks.get(name) {
                 None => plan.add_mark(name, lifted(name, mark, held_floors).unwrap_or(*mark), None),
-                held => plan.add_mark(name, *mark, held),
+                existing => plan.add_mark(name, *mark, existing),
             }
         }
-        for (name, mark) in &held.marks {
+        for (name, mark) in &existing.marks {
             let lifted = lifted(name, mark, offered_floors);
-            if let Some(lifted) = lifted.filter(|_| !offered.marks.contains_key(name)) {
+            if let Some(lifted) = lifted.filter(|_| !imported.marks.contains_key(name)) {
                 plan.add_mark(name, lifted, Some(mark));
             }
         }
@@ -58,48 +58,53 @@ impl Plan {
         for floor in offered_floors.all().iter().filter(|floor| floors.raise(floor)) {
             plan.floors.raise(floor);
         }
-        plan.add_resets(&held.resets, &offered.resets);
+        plan.add_resets(&existing.resets, &imported.resets);
         Ok(plan)
     }
 
-    fn add_mark(&mut self, name: &str, mark: Mark, held: Option<&Mark>) {
+    fn add_mark(&mut self, name: &str, mark: Mark, existing: Option<&Mark>) {
         let shown = |mark: &Mark| mark.format.show(mark.token);
-        match held {
+        match existing {
             None => self.new += 1,
-            Some(held) if held.token == mark.token => {
+            Some(existing) if existing.token == mark.token => {
                 self.same += 1;
                 return;
             }
-            Some(held) if held.token > mark.token => {
-                let (name, held, mark) = (plain(name), shown(held), shown(&mark));
-                let line = format!("stays   {name}: {held}, which is higher than the export's {mark}");
+            Some(existing) if existing.token > mark.token => {
+                let (name, existing, mark) = (escape_controls(name), shown(existing), shown(&mark));
+                let line = format!("stays   {name}: {existing}, which is higher than the export's {mark}");
                 self.higher.push(line);
                 return;
             }
-            Some(held) => {
-                let line = format!("raised  {}: {} -> {}", plain(name), shown(held), shown(&mark));
+            Some(existing) => {
+                let line = format!(
+                    "raised  {}: {} -> {}",
+                    escape_controls(name),
+                    shown(existing),
+                    shown(&mark)
+                );
                 self.raised.push(line);
             }
         }
         let name = Arc::from(name);
-        self.changes.push(Change::Raise { name, mark });
+        self.changes.push(MarkChange::Raise { name, mark });
     }
 
     /// Adds the resets that the store doesn't have yet, so that a second import adds nothing. Their numbers
     /// differ from store to store.
-    fn add_resets(&mut self, held: &[AuditEntry], offered: &[AuditEntry]) {
-        let mut held: Vec<&AuditEntry> = held.iter().collect();
-        for entry in offered {
-            let is_same = |held: &&AuditEntry| {
-                (&held.name, held.mark, &held.audit) == (&entry.name, entry.mark, &entry.audit)
+    fn add_resets(&mut self, existing: &[AuditEntry], imported: &[AuditEntry]) {
+        let mut existing: Vec<&AuditEntry> = existing.iter().collect();
+        for entry in imported {
+            let is_same = |existing: &&AuditEntry| {
+                (&existing.name, existing.mark, &existing.audit) == (&entry.name, entry.mark, &entry.audit)
             };
-            if let Some(at) = held.iter().position(is_same) {
-                held.remove(at);
+            if let Some(at) = existing.iter().position(is_same) {
+                existing.remove(at);
                 self.resets_there += 1;
                 continue;
             }
             self.resets_added += 1;
-            self.changes.push(Change::Note {
+            self.changes.push(MarkChange::Note {
                 name: Arc::from(&*entry.name),
                 mark: entry.mark,
                 audit: entry.audit.clone(),
@@ -123,7 +128,10 @@ impl Plan {
         ));
         for floor in self.floors.all() {
             let token = floor.mark.format.show(floor.mark.token);
-            lines.push(format!("floor    {}: {token}", plain(floor.pattern.as_str())));
+            lines.push(format!(
+                "floor    {}: {token}",
+                escape_controls(floor.pattern.as_str())
+            ));
         }
         lines.push(format!("marker   {}", marker_text(self.marker)));
         lines.join("\n")
@@ -133,16 +141,19 @@ impl Plan {
 /// A mark that only one side has, if the other side's floor is higher. That side may have forgotten a higher
 /// mark of the resource, and a floor doesn't count where there is a mark.
 fn lifted(name: &str, mark: &Mark, floors: &Floors) -> Option<Mark> {
-    let token = floors.over(name, mark.format)?.mark.token;
+    let token = floors.floor_for(name, mark.format)?.mark.token;
     (token > mark.token).then_some(Mark { token, ..*mark })
 }
 
-fn check_formats(held: &Contents, offered: &Contents) -> Result<(), Failed> {
-    let mut wrong = offered.marks.iter().filter_map(|(name, mark)| {
-        let (held, offered) = (held.marks.get(name)?.format, mark.format);
-        (!held.same_kind(offered)).then(|| {
-            let (held, offered) = (held.as_str(), offered.as_str());
-            format!("{}: {held} here, {offered} in the export", plain(name))
+fn check_formats(existing: &LedgerContents, imported: &LedgerContents) -> Result<(), CliError> {
+    let mut wrong = imported.marks.iter().filter_map(|(name, mark)| {
+        let (existing, imported) = (existing.marks.get(name)?.format, mark.format);
+        (!existing.same_kind(imported)).then(|| {
+            let (existing, imported) = (existing.as_str(), imported.as_str());
+            format!(
+                "{}: {existing} here, {imported} in the export",
+                escape_controls(name)
+            )
         })
     });
     let mut lines: Vec<String> = wrong.by_ref().take(SHOWN_MAX).collect();
@@ -153,7 +164,7 @@ fn check_formats(held: &Contents, offered: &Contents) -> Result<(), Failed> {
         0 => {}
         more => lines.push(format!("and {more} more")),
     }
-    Err(Failed::now(format!(
+    Err(CliError::runtime(format!(
         "nothing was changed: the tokens of these resources have formats that can't be compared:\n{}",
         lines.join("\n")
     )))
@@ -161,13 +172,13 @@ fn check_formats(held: &Contents, offered: &Contents) -> Result<(), Failed> {
 
 /// The marker is clean only if both were. After an unclean end, writes that were in flight can still take
 /// effect during `settle_after`, so the longest one of an unclean end counts.
-fn marker(held: Found, offered: Found) -> Found {
-    match (held.clean, offered.clean) {
-        (true, false) => offered,
-        (false, true) => held,
-        (clean, _) => Found {
+fn marker(existing: RunMarker, imported: RunMarker) -> RunMarker {
+    match (existing.clean, imported.clean) {
+        (true, false) => imported,
+        (false, true) => existing,
+        (clean, _) => RunMarker {
             clean,
-            settle_after: held.settle_after.max(offered.settle_after),
+            settle_after: existing.settle_after.max(imported.settle_after),
         },
     }
 }
@@ -178,10 +189,10 @@ const SHOWN_MAX: usize = 10;
 mod tests {
     use std::time::Duration;
 
-    use super::{Found, marker};
+    use super::{RunMarker, marker};
 
-    fn found(clean: bool, seconds: u64) -> Found {
-        Found {
+    fn found(clean: bool, seconds: u64) -> RunMarker {
+        RunMarker {
             clean,
             settle_after: Duration::from_secs(seconds),
         }

@@ -2,24 +2,24 @@
 
 use serde_json::{Value, json};
 
-use super::location::Location;
-use super::{Snapshot, marker_text};
+use super::location::LedgerLocation;
+use super::{LedgerDump, marker_text};
 use crate::base::time::rfc3339;
-use crate::cli::text::{plain, table};
+use crate::cli::text::{escape_controls, table};
 use crate::marks::ledger::{AuditEntry, Mark, MarksId};
 use crate::server::admin::floors;
 
 /// The store, with at most `limit` marks whose names start with `prefix`, and the latest `limit` resets.
-pub(super) fn json(location: &Location, snapshot: &Snapshot, prefix: &str, limit: usize) -> Value {
-    let contents = &snapshot.whole.contents;
+pub(super) fn json(location: &LedgerLocation, dump: &LedgerDump, prefix: &str, limit: usize) -> Value {
+    let contents = &dump.snapshot.contents;
     let mut matching = contents.marks.iter().filter(|(name, _)| name.starts_with(prefix));
     let marks: Vec<Value> = matching.by_ref().take(limit).map(mark).collect();
     let resets: Vec<Value> = contents.resets.iter().rev().take(limit).map(reset).collect();
     let mut value = json!({
         "kind": location.kind(),
         "place": location.place(),
-        "id": MarksId::among(&snapshot.memos).map(|id| id.to_string()),
-        "format": snapshot.format,
+        "id": MarksId::find_in(&dump.metadata_lists).map(|id| id.to_string()),
+        "format": dump.format,
         "clean": contents.found.clean,
         "settle_after_ms": u64::try_from(contents.found.settle_after.as_millis()).unwrap_or(u64::MAX),
         "mark_count": contents.marks.len(),
@@ -27,10 +27,10 @@ pub(super) fn json(location: &Location, snapshot: &Snapshot, prefix: &str, limit
         "marks": marks,
         "more": matching.next().is_some(),
         "resets": resets,
-        "memos": snapshot.memos,
-        "floors": snapshot.whole.floors.all().iter().map(floors::shown).collect::<Value>(),
+        "memos": dump.metadata_lists,
+        "floors": dump.snapshot.floors.all().iter().map(floors::floor_json).collect::<Value>(),
     });
-    for (name, text) in &snapshot.details {
+    for (name, text) in &dump.details {
         value[name] = text.as_str().into();
     }
     value
@@ -60,22 +60,25 @@ fn reset(entry: &AuditEntry) -> Value {
 }
 
 /// The same for people. `shown` is the JSON.
-pub(super) fn text(location: &Location, snapshot: &Snapshot, shown: &Value) -> String {
-    let (contents, format) = (&snapshot.whole.contents, snapshot.format);
+pub(super) fn text(location: &LedgerLocation, dump: &LedgerDump, shown: &Value) -> String {
+    let (contents, format) = (&dump.snapshot.contents, dump.format);
     let marker = marker_text(contents.found);
     let mut text = format!("store    {location}\nformat   {format}\nmarker   {marker}\n");
-    if let Some(id) = MarksId::among(&snapshot.memos) {
+    if let Some(id) = MarksId::find_in(&dump.metadata_lists) {
         text += &format!("id       {id}\n");
     }
-    for (name, value) in &snapshot.details {
-        text += &format!("{name:<8} {}\n", plain(value));
+    for (name, value) in &dump.details {
+        text += &format!("{name:<8} {}\n", escape_controls(value));
     }
     text += &format!("marks    {}\n", contents.marks.len());
     text += &format!("resets   {}\n", contents.resets.len());
-    for (memo, entries) in &snapshot.memos {
+    for (metadata_list, entries) in &dump.metadata_lists {
         for entry in entries.iter().filter(|entry| entry["in_effect"] == true) {
-            let listener = plain(entry["listener"].as_str().unwrap_or_default());
-            text += &format!("memo     earlier {} of the listener {listener}\n", memo.as_str());
+            let listener = escape_controls(entry["listener"].as_str().unwrap_or_default());
+            text += &format!(
+                "memo     earlier {} of the listener {listener}\n",
+                metadata_list.as_str()
+            );
         }
     }
     let tables: [(&str, &[&str]); 3] = [

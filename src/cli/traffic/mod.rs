@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::admin_client::{AdminOptions, Client, Reply, not_a_gate};
-use super::failed::{Failed, print};
-use crate::observe::recent::traffic::{Assessment, TrafficReport};
+use super::admin_client::{AdminClient, AdminOptions, AdminResponse, not_a_gate_error};
+use super::error::{CliError, print};
+use crate::observe::recent::traffic::{TrafficAssessment, TrafficReport};
 
 /// The arguments of `fencegate traffic`.
 #[derive(clap::Args)]
@@ -19,7 +19,7 @@ use crate::observe::recent::traffic::{Assessment, TrafficReport};
     mut_arg("admin", |admin| admin.action(clap::ArgAction::Append).value_delimiter(',').help(ADMIN_HELP)),
     after_help = EXIT_CODES
 )]
-pub(super) struct Arguments {
+pub(super) struct TrafficArgs {
     #[command(flatten)]
     admin: AdminOptions,
     /// Print the report as JSON.
@@ -33,7 +33,7 @@ pub(super) struct Arguments {
     reset: bool,
 }
 
-pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failed> {
+pub(super) fn run(arguments: &TrafficArgs) -> Result<ExitCode, CliError> {
     let clients = arguments.admin.clients()?;
     if arguments.reset {
         for client in &clients {
@@ -47,31 +47,35 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failed> {
     }
     let mut report = TrafficReport::default();
     for client in &clients {
-        let reply = checked(client, client.call("GET", PATH, None, TIME_LIMIT)?)?;
-        report.join(serde_json::from_value(reply.value).map_err(|_| not_a_gate())?);
+        let response = checked(client, client.call("GET", PATH, None, TIME_LIMIT)?)?;
+        report.join(serde_json::from_value(response.value).map_err(|_| not_a_gate_error())?);
     }
     if arguments.suggest {
         return print(&suggest::draft(&report)).map(|()| ExitCode::SUCCESS);
     }
-    let assessment = Assessment::of(report);
+    let assessment = TrafficAssessment::of(report);
     print(&match arguments.json {
         true => show::json(&assessment),
         false => show::text(&assessment),
     })?;
-    Ok(ExitCode::from(if assessment.ready { 0 } else { super::FAILED }))
+    Ok(ExitCode::from(if assessment.ready {
+        0
+    } else {
+        super::EXIT_FAILURE
+    }))
 }
 
 /// The reply, or an error that names its gate.
-fn checked(client: &Client, reply: Reply) -> Result<Reply, Failed> {
+fn checked(client: &AdminClient, response: AdminResponse) -> Result<AdminResponse, CliError> {
     let address = client.address();
-    if reply.status == 404 && reply.value["reason"] == "not-found" {
-        return Err(Failed::now(format!(
+    if response.status == 404 && response.value["reason"] == "not-found" {
+        return Err(CliError::runtime(format!(
             "the gate at {address} is too old for this command; upgrade it"
         )));
     }
-    reply.error_for_status().map_err(|mut failed| {
-        failed.message.insert_str(0, &format!("{address}: "));
-        failed
+    response.error_for_status().map_err(|mut error| {
+        error.message.insert_str(0, &format!("{address}: "));
+        error
     })
 }
 

@@ -5,40 +5,40 @@ use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 
 use crate::base::percent::decoded;
-use crate::decide::rules::Pattern;
+use crate::decide::rules::PathPattern;
 use crate::decide::rules::redis::KeyPattern;
-use crate::observe::recent::traffic::shape::{Piece, pieces};
+use crate::observe::recent::traffic::shape::{ShapePiece, pieces};
 
 /// What a rule needs to take the requests of one shape.
-pub(super) struct Draft {
+pub(super) struct PatternDraft {
     pub(super) pattern: String,
     /// The shape up to its first id, because a coarser resource is the safer one.
     pub(super) resource: String,
     /// The words of the shape, as the name of a rule.
     pub(super) name: String,
-    pub(super) width: Width,
+    pub(super) width: PatternWidth,
 }
 
 /// If two patterns can match the same request, the narrower one has the lower value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) struct Width {
+pub(super) struct PatternWidth {
     takes_rest: bool,
     ids: usize,
     fixed_bytes: Reverse<usize>,
 }
 
 /// Which ids follow each start of some paths.
-pub(super) struct IdsByPlace(HashMap<String, HashSet<String>>);
+pub(super) struct IdsByPrefix(HashMap<String, HashSet<String>>);
 
-impl IdsByPlace {
-    pub(super) fn of<'s>(shapes: impl Iterator<Item = &'s str>) -> IdsByPlace {
-        let mut by_place = HashMap::<_, HashSet<_>>::new();
-        for (place, piece) in shapes.flat_map(with_places) {
-            if !matches!(piece, Piece::Text(_)) {
-                by_place.entry(place).or_default().insert(piece.to_string());
+impl IdsByPrefix {
+    pub(super) fn of<'s>(shapes: impl Iterator<Item = &'s str>) -> IdsByPrefix {
+        let mut by_prefix = HashMap::<_, HashSet<_>>::new();
+        for (prefix, piece) in shapes.flat_map(with_prefixes) {
+            if !matches!(piece, ShapePiece::Text(_)) {
+                by_prefix.entry(prefix).or_default().insert(piece.to_string());
             }
         }
-        IdsByPlace(by_place)
+        IdsByPrefix(by_prefix)
     }
 
     /// The shape for a path's rule. An id loses its type if others differ at its place, because a rule with a type refuses
@@ -48,16 +48,16 @@ impl IdsByPlace {
             .strip_suffix('/')
             .filter(|rest| !rest.is_empty())
             .unwrap_or(shape);
-        let write = |(place, piece): (String, Piece)| match self.0.get(&place) {
+        let write = |(prefix, piece): (String, ShapePiece)| match self.0.get(&prefix) {
             Some(ids) if ids.len() > 1 => untyped(&piece).to_string(),
             Some(_) | None => piece.to_string(),
         };
-        with_places(shape).into_iter().map(write).collect()
+        with_prefixes(shape).into_iter().map(write).collect()
     }
 }
 
 /// Each piece, after the shape before it without types.
-fn with_places(shape: &str) -> Vec<(String, Piece)> {
+fn with_prefixes(shape: &str) -> Vec<(String, ShapePiece)> {
     let mut before = String::new();
     let mut placed = Vec::new();
     for piece in pieces(shape) {
@@ -68,38 +68,38 @@ fn with_places(shape: &str) -> Vec<(String, Piece)> {
     placed
 }
 
-fn untyped(piece: &Piece) -> Piece {
+fn untyped(piece: &ShapePiece) -> ShapePiece {
     match piece {
-        Piece::Id(id) => Piece::Id(id.split_once(':').map_or(&**id, |(name, _)| name).into()),
+        ShapePiece::Id(id) => ShapePiece::Id(id.split_once(':').map_or(&**id, |(name, _)| name).into()),
         other => other.clone(),
     }
 }
 
 /// `None` if no pattern can take the path.
-pub(super) fn for_path(shape: &str) -> Option<Draft> {
+pub(super) fn for_path(shape: &str) -> Option<PatternDraft> {
     let mut all = pieces(shape);
     let mut pattern = String::new();
     for piece in &mut all {
         match piece {
-            Piece::Text(text) => {
+            ShapePiece::Text(text) => {
                 *text = String::from_utf8(decoded(text)?).ok()?;
                 let segments: Vec<String> = text.split('/').map(fixed).collect();
                 pattern += &segments.join("/");
             }
-            Piece::Id(_) | Piece::Rest => pattern += &piece.to_string(),
+            ShapePiece::Id(_) | ShapePiece::Rest => pattern += &piece.to_string(),
         }
     }
-    Pattern::parse(&pattern).ok()?;
+    PathPattern::parse(&pattern).ok()?;
     Some(draft(pattern, &all))
 }
 
 /// `None` if no pattern can take the key.
-pub(super) fn for_key(shape: &str) -> Option<Draft> {
+pub(super) fn for_key(shape: &str) -> Option<PatternDraft> {
     let all = pieces(shape);
-    let write = |piece: &Piece| match piece {
-        Piece::Text(text) => fixed(text),
-        Piece::Id(_) => piece.to_string(),
-        Piece::Rest => "*".into(),
+    let write = |piece: &ShapePiece| match piece {
+        ShapePiece::Text(text) => fixed(text),
+        ShapePiece::Id(_) => piece.to_string(),
+        ShapePiece::Rest => "*".into(),
     };
     let pattern: String = all.iter().map(write).collect();
     KeyPattern::parse(&pattern).ok()?;
@@ -108,9 +108,9 @@ pub(super) fn for_key(shape: &str) -> Option<Draft> {
 
 /// The pattern for a user's name. `None` if it has a `*` of its own.
 pub(super) fn for_user(shape: &str) -> Option<String> {
-    let write = |piece: Piece| match piece {
-        Piece::Text(text) => (!text.contains('*')).then_some(text),
-        Piece::Id(_) | Piece::Rest => Some("*".into()),
+    let write = |piece: ShapePiece| match piece {
+        ShapePiece::Text(text) => (!text.contains('*')).then_some(text),
+        ShapePiece::Id(_) | ShapePiece::Rest => Some("*".into()),
     };
     pieces(shape).into_iter().map(write).collect()
 }
@@ -135,34 +135,34 @@ fn fixed(text: &str) -> String {
     }
 }
 
-fn draft(pattern: String, pieces: &[Piece]) -> Draft {
-    let first_id = pieces.iter().position(|piece| matches!(piece, Piece::Id(_)));
+fn draft(pattern: String, pieces: &[ShapePiece]) -> PatternDraft {
+    let first_id = pieces.iter().position(|piece| matches!(piece, ShapePiece::Id(_)));
     let mut resource = words(&pieces[..first_id.unwrap_or(pieces.len())]);
     resource.extend(first_id.map(|_| "{id}".to_owned()));
     let or_root = |text: String| if text.is_empty() { "root".into() } else { text };
-    Draft {
+    PatternDraft {
         pattern,
         resource: or_root(resource.join("/")),
         name: or_root(name_of(&words(pieces).join(" "))),
-        width: Width {
-            takes_rest: pieces.contains(&Piece::Rest),
+        width: PatternWidth {
+            takes_rest: pieces.contains(&ShapePiece::Rest),
             ids: pieces
                 .iter()
-                .filter(|piece| matches!(piece, Piece::Id(_)))
+                .filter(|piece| matches!(piece, ShapePiece::Id(_)))
                 .count(),
             fixed_bytes: Reverse(texts(pieces).map(str::len).sum()),
         },
     }
 }
 
-fn texts(pieces: &[Piece]) -> impl Iterator<Item = &str> {
+fn texts(pieces: &[ShapePiece]) -> impl Iterator<Item = &str> {
     pieces.iter().filter_map(|piece| match piece {
-        Piece::Text(text) => Some(&**text),
-        Piece::Id(_) | Piece::Rest => None,
+        ShapePiece::Text(text) => Some(&**text),
+        ShapePiece::Id(_) | ShapePiece::Rest => None,
     })
 }
 
-fn words(pieces: &[Piece]) -> Vec<String> {
+fn words(pieces: &[ShapePiece]) -> Vec<String> {
     let words = texts(pieces)
         .flat_map(|text| text.split(|character: char| !character.is_alphanumeric() && character != '-'));
     let words = words

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::cli::text::{escaped_in_quotes, plain, table};
-use crate::observe::recent::traffic::{Assessment, Enforcing, KindOfRequest, ListenerTraffic};
+use crate::cli::text::{escape_controls, escaped_in_quotes, table};
+use crate::observe::recent::traffic::{EnforcedOutcome, KindOfRequest, ListenerTraffic, TrafficAssessment};
 
-pub(super) fn json(assessment: &Assessment) -> String {
+pub(super) fn json(assessment: &TrafficAssessment) -> String {
     escaped_in_quotes(&json!(assessment).to_string())
 }
 
-pub(super) fn text(assessment: &Assessment) -> String {
+pub(super) fn text(assessment: &TrafficAssessment) -> String {
     let gates = assessment.report.gates.len();
     let listeners = assessment.report.listeners.iter();
     let mut parts: Vec<String> = listeners.map(|one| listener(one, gates)).collect();
@@ -40,7 +40,7 @@ fn listener(listener: &ListenerTraffic, gates: usize) -> String {
         .map(|ms| format!("{:?}", Duration::from_millis(ms)));
     format!(
         "{}:\n{kinds}\nslowest write: {}; settle_after: {:?}",
-        plain(&heading),
+        escape_controls(&heading),
         slowest.as_deref().unwrap_or("none was timed"),
         Duration::from_millis(listener.settle_after_ms)
     )
@@ -49,11 +49,11 @@ fn listener(listener: &ListenerTraffic, gates: usize) -> String {
 fn row(kind: &KindOfRequest) -> Value {
     let reason = kind.reason.as_deref().unwrap_or_default();
     let enforcing = match kind.enforcing {
-        Enforcing::Refuse if kind.forwarded => format!("would refuse: {reason}"),
-        Enforcing::Refuse => format!("has refused: {reason}"),
-        Enforcing::Pass if kind.write => "passes without a fence".into(),
-        Enforcing::Pass => "passes as a read".into(),
-        Enforcing::Admit => "admits its token".into(),
+        EnforcedOutcome::Refuse if kind.forwarded => format!("would refuse: {reason}"),
+        EnforcedOutcome::Refuse => format!("has refused: {reason}"),
+        EnforcedOutcome::Pass if kind.write => "passes without a fence".into(),
+        EnforcedOutcome::Pass => "passes as a read".into(),
+        EnforcedOutcome::Admit => "admits its token".into(),
     };
     json!({
         "count": kind.count,
@@ -68,7 +68,7 @@ fn row(kind: &KindOfRequest) -> Value {
 fn list(heading: &str, entries: &[impl AsRef<str>]) -> Option<String> {
     let lines: Vec<String> = entries
         .iter()
-        .map(|entry| format!("- {}", plain(entry.as_ref())))
+        .map(|entry| format!("- {}", escape_controls(entry.as_ref())))
         .collect();
     (!lines.is_empty()).then(|| format!("{heading}\n{}", lines.join("\n")))
 }

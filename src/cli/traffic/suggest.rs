@@ -3,26 +3,26 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use super::pattern::{self, Draft, IdsByPlace, Width, name_of};
+use super::pattern::{self, IdsByPrefix, PatternDraft, PatternWidth, name_of};
 use super::show::time_span;
-use crate::cli::text::{counted, escaped_in_quotes, plain};
-use crate::observe::recent::traffic::{ListenerTraffic, Subject, TrafficReport};
+use crate::cli::text::{counted, escape_controls, escaped_in_quotes};
+use crate::observe::recent::traffic::{ListenerTraffic, RequestSubject, TrafficReport};
 use crate::setup::draft::{Yaml, yaml};
 
 /// The rule for some kinds of writes.
-struct Suggestion {
+struct SuggestedRule {
     name: String,
     matches: Yaml,
     resource: String,
     /// What the gate can't know about this rule.
-    doubt: Option<&'static str>,
+    caveat: Option<&'static str>,
     /// The narrower rules come first, so that an id doesn't take a fixed word.
-    width: Width,
+    width: PatternWidth,
 }
 
 /// What the writes of one rule have in common.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Target<'r> {
+enum WriteTarget<'r> {
     Path(String),
     Key(&'r str),
     Command(&'r str),
@@ -33,7 +33,7 @@ enum Target<'r> {
 
 /// The writes with one target.
 #[derive(Default)]
-struct Writes<'r> {
+struct UnmatchedWrites<'r> {
     verbs: BTreeSet<&'r str>,
     count: u64,
 }
@@ -86,26 +86,28 @@ fn for_listener(listener: &ListenerTraffic) -> Option<String> {
     Some(lines.join("\n"))
 }
 
-fn unmatched_writes(listener: &ListenerTraffic) -> BTreeMap<Target<'_>, Writes<'_>> {
-    let mut by_target = BTreeMap::<_, Writes<'_>>::new();
+fn unmatched_writes(listener: &ListenerTraffic) -> BTreeMap<WriteTarget<'_>, UnmatchedWrites<'_>> {
+    let mut by_target = BTreeMap::<_, UnmatchedWrites<'_>>::new();
     let kinds = listener.kinds.iter().filter(|kind| kind.is_unmatched_write());
-    let ids = IdsByPlace::of(kinds.clone().filter_map(|kind| match &kind.request {
-        Subject::Path { path, .. } => Some(&**path),
+    let ids = IdsByPrefix::of(kinds.clone().filter_map(|kind| match &kind.request {
+        RequestSubject::Path { path, .. } => Some(&**path),
         _ => None,
     }));
     for kind in kinds {
         let (target, verb) = match &kind.request {
-            Subject::Path { method, path } => (Target::Path(ids.widen(path)), Some(method)),
-            Subject::Key { command, key } => (Target::Key(key), Some(command)),
-            Subject::Command {
+            RequestSubject::Path { method, path } => (WriteTarget::Path(ids.widen(path)), Some(method)),
+            RequestSubject::Key { command, key } => (WriteTarget::Key(key), Some(command)),
+            RequestSubject::Command {
                 command,
                 undeclared_keys: true,
-            } => (Target::UndeclaredKeys, Some(command)),
-            Subject::Command { command, .. } => (Target::Command(command), None),
+            } => (WriteTarget::UndeclaredKeys, Some(command)),
+            RequestSubject::Command { command, .. } => (WriteTarget::Command(command), None),
             // A session of MySQL needs no database, and can write to any.
-            Subject::Login { user, .. } if listener.protocol == "mysql" => (Target::User(user), None),
-            Subject::Login { database, .. } => (Target::Database(database), None),
-            Subject::Other => continue,
+            RequestSubject::Login { user, .. } if listener.protocol == "mysql" => {
+                (WriteTarget::User(user), None)
+            }
+            RequestSubject::Login { database, .. } => (WriteTarget::Database(database), None),
+            RequestSubject::Other => continue,
         };
         let writes = by_target.entry(target).or_default();
         writes.verbs.extend(verb.map(|verb| &**verb));
@@ -114,10 +116,10 @@ fn unmatched_writes(listener: &ListenerTraffic) -> BTreeMap<Target<'_>, Writes<'
     by_target
 }
 
-fn suggest(target: &Target<'_>) -> Option<Suggestion> {
-    let of_pattern = |key, draft: Draft, without_id| Suggestion {
+fn suggest(target: &WriteTarget<'_>) -> Option<SuggestedRule> {
+    let of_pattern = |key, draft: PatternDraft, without_id| SuggestedRule {
         matches: Yaml::Map(Vec::new()).with(key, draft.pattern),
-        doubt: match draft.resource.strip_suffix("{id}") {
+        caveat: match draft.resource.strip_suffix("{id}") {
             Some("") => Some(BEGINS_WITH_ID),
             Some(_) => None,
             None => Some(without_id),
@@ -126,41 +128,45 @@ fn suggest(target: &Target<'_>) -> Option<Suggestion> {
         resource: draft.resource,
         width: draft.width,
     };
-    let whole = |name: &str, matches, resource: &str, doubt| Suggestion {
+    let whole = |name: &str, matches, resource: &str, caveat| SuggestedRule {
         name: Some(name_of(name))
             .filter(|name| !name.is_empty())
             .unwrap_or("rule".into()),
         matches,
         resource: resource.into(),
-        doubt: Some(doubt),
-        width: Width::default(),
+        caveat: Some(caveat),
+        width: PatternWidth::default(),
     };
     Some(match *target {
-        Target::Path(ref shape) => of_pattern("path", pattern::for_path(shape)?, NO_ID_IN_PATH),
-        Target::Key(shape) => of_pattern("keys", pattern::for_key(shape)?, NO_ID_IN_KEY),
-        Target::Command(name) if pattern::is_command(name) => {
+        WriteTarget::Path(ref shape) => of_pattern("path", pattern::for_path(shape)?, NO_ID_IN_PATH),
+        WriteTarget::Key(shape) => of_pattern("keys", pattern::for_key(shape)?, NO_ID_IN_KEY),
+        WriteTarget::Command(name) if pattern::is_command(name) => {
             whole(name, yaml! { commands: vec![name] }, "all-keys", NO_KEY)
         }
-        Target::UndeclaredKeys => whole("scripts", yaml! { undeclared_keys: "true" }, "all-keys", NO_KEY),
-        Target::Database(name) if !name.is_empty() && !name.contains('*') && plain(name) == name => {
+        WriteTarget::UndeclaredKeys => {
+            whole("scripts", yaml! { undeclared_keys: "true" }, "all-keys", NO_KEY)
+        }
+        WriteTarget::Database(name)
+            if !name.is_empty() && !name.contains('*') && escape_controls(name) == name =>
+        {
             whole(name, yaml! { database: name }, "{database}", WHOLE_DATABASE)
         }
-        Target::User(shape) => {
+        WriteTarget::User(shape) => {
             let pattern = pattern::for_user(shape)?;
             whole(&pattern, yaml! { user: &*pattern }, "mysql", WHOLE_SERVER)
         }
-        Target::Command(_) | Target::Database(_) => return None,
+        WriteTarget::Command(_) | WriteTarget::Database(_) => return None,
     })
 }
 
-fn lines_of(suggestion: Suggestion, writes: &Writes<'_>, protocol: &str) -> Vec<String> {
+fn lines_of(suggestion: SuggestedRule, writes: &UnmatchedWrites<'_>, protocol: &str) -> Vec<String> {
     let verbs: Vec<&str> = writes.verbs.iter().copied().take(VERBS_MAX).collect();
     let mut about = counted(usize::try_from(writes.count).unwrap_or(usize::MAX), "request");
     if !verbs.is_empty() {
         about += &format!(" with {}", verbs.join(", "));
     }
     about += ".";
-    about.extend(suggestion.doubt.map(|doubt| format!(" {doubt}")));
+    about.extend(suggestion.caveat.map(|caveat| format!(" {caveat}")));
     let rule = yaml! {
         name: suggestion.name,
         match: suggestion.matches,
@@ -195,16 +201,19 @@ fn unused_name(wanted: &str, used: &mut HashSet<String>) -> String {
 
 /// One line, whatever the text has.
 fn comment(text: &str) -> String {
-    format!("# {}", plain(text))
+    format!("# {}", escape_controls(text))
 }
 
-impl Target<'_> {
+impl WriteTarget<'_> {
     fn text(&self) -> &str {
         match self {
-            Target::Key("") => "the empty key",
-            Target::Path(shape) => shape,
-            Target::Key(text) | Target::Command(text) | Target::Database(text) | Target::User(text) => text,
-            Target::UndeclaredKeys => "a script",
+            WriteTarget::Key("") => "the empty key",
+            WriteTarget::Path(shape) => shape,
+            WriteTarget::Key(text)
+            | WriteTarget::Command(text)
+            | WriteTarget::Database(text)
+            | WriteTarget::User(text) => text,
+            WriteTarget::UndeclaredKeys => "a script",
         }
     }
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use super::ini::Ini;
+use super::ini::IniFile;
 use super::profile_error::ProfileError;
 use crate::endpoint::{variable, variable_os};
 
@@ -13,10 +13,10 @@ use crate::endpoint::{variable, variable_os};
 #[derive(Default)]
 pub(super) struct AwsFile {
     pub path: PathBuf,
-    pub ini: Ini,
+    pub ini: IniFile,
     /// The variable that has named it, if it doesn't exist.
-    missed_by: Option<&'static str>,
-    unread: Option<ErrorKind>,
+    missing_from_variable: Option<&'static str>,
+    read_error: Option<ErrorKind>,
 }
 
 impl AwsFile {
@@ -24,7 +24,7 @@ impl AwsFile {
     pub fn find(variable: &'static str, usual: &str) -> AwsFile {
         let named = variable_os(variable);
         let mut file = AwsFile::at(named.clone().unwrap_or_else(|| usual.into()));
-        file.missed_by = named.filter(|_| !file.path.exists()).map(|_| variable);
+        file.missing_from_variable = named.filter(|_| !file.path.exists()).map(|_| variable);
         file
     }
 
@@ -32,9 +32,9 @@ impl AwsFile {
         let path = expanded(written);
         let text = text_of(&path);
         AwsFile {
-            ini: text.as_deref().map(Ini::read).unwrap_or_default(),
-            unread: text.err().map(|error| error.kind()),
-            missed_by: None,
+            ini: text.as_deref().map(IniFile::read).unwrap_or_default(),
+            read_error: text.err().map(|error| error.kind()),
+            missing_from_variable: None,
             path,
         }
     }
@@ -42,10 +42,14 @@ impl AwsFile {
     /// Fails if the file may have settings that were not read.
     pub fn check(&self) -> Result<(), ProfileError> {
         let path = self.path.clone();
-        match (self.unread, self.ini.fault) {
+        match (self.read_error, self.ini.syntax_error) {
             (Some(ErrorKind::InvalidData), _) => Err(ProfileError::NoText { path }),
             (Some(cause), _) => Err(ProfileError::Unread { path, cause }),
-            (None, Some((line, fault))) => Err(ProfileError::Syntax { path, line, fault }),
+            (None, Some((line, syntax_error))) => Err(ProfileError::Syntax {
+                path,
+                line,
+                syntax_error,
+            }),
             (None, None) => Ok(()),
         }
     }
@@ -53,7 +57,7 @@ impl AwsFile {
     /// Fails if a variable names the file, and it doesn't exist.
     pub fn check_exists(&self) -> Result<(), ProfileError> {
         let path = self.path.clone();
-        self.missed_by
+        self.missing_from_variable
             .map_or(Ok(()), |variable| Err(ProfileError::Missing { variable, path }))
     }
 }

@@ -6,23 +6,23 @@
 use std::collections::BTreeMap;
 
 #[derive(Default)]
-pub(super) struct Ini {
-    sections: Vec<Section>,
+pub(super) struct IniFile {
+    sections: Vec<IniSection>,
     /// The number of the first line for which botocore refuses the whole file. The other lines are read all the same.
-    pub fault: Option<(usize, Fault)>,
+    pub syntax_error: Option<(usize, IniSyntaxError)>,
 }
 
-pub(super) struct Section {
+pub(super) struct IniSection {
     pub heading: String,
     pub line: usize,
     /// The lines that are indented below a key continue its value, each after a line end.
-    values: Values,
+    values: IniValues,
 }
 
-pub(super) type Values = BTreeMap<String, String>;
+pub(super) type IniValues = BTreeMap<String, String>;
 
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-pub(crate) enum Fault {
+pub(crate) enum IniSyntaxError {
     #[error("the file begins with a byte order mark; save it as UTF-8 without one")]
     ByteOrderMark,
     #[error("a key stands before the first heading; write [default] above it")]
@@ -37,23 +37,23 @@ pub(crate) enum Fault {
     NotNested,
 }
 
-impl Ini {
-    pub fn read(text: &str) -> Ini {
-        let mut reader = Reader::default();
+impl IniFile {
+    pub fn read(text: &str) -> IniFile {
+        let mut reader = IniParser::default();
         let unmarked = text.strip_prefix('\u{feff}');
-        reader.ini.fault = unmarked.map(|_| (1, Fault::ByteOrderMark));
+        reader.ini.syntax_error = unmarked.map(|_| (1, IniSyntaxError::ByteOrderMark));
         let text = unmarked.unwrap_or(text).replace("\r\n", "\n");
         for (number, line) in (1..).zip(text.split(['\n', '\r'])) {
-            if let Err(fault) = reader.read_line(number, line) {
-                reader.ini.fault.get_or_insert((number, fault));
+            if let Err(syntax_error) = reader.read_line(number, line) {
+                reader.ini.syntax_error.get_or_insert((number, syntax_error));
             }
         }
         reader.ini
     }
 
     /// The values of the last section whose heading fits, with those of `[DEFAULT]`.
-    pub fn values(&self, fits: impl Fn(&str) -> bool) -> Option<Values> {
-        let is_wanted = |section: &&Section| section.heading != DEFAULTS && fits(&section.heading);
+    pub fn values(&self, fits: impl Fn(&str) -> bool) -> Option<IniValues> {
+        let is_wanted = |section: &&IniSection| section.heading != DEFAULTS && fits(&section.heading);
         let own = self.sections.iter().rfind(is_wanted)?;
         let defaults = self.sections.iter().filter(|section| section.heading == DEFAULTS);
         Some(
@@ -64,7 +64,7 @@ impl Ini {
         )
     }
 
-    pub fn first_with(&self, key: &str) -> Option<&Section> {
+    pub fn first_with(&self, key: &str) -> Option<&IniSection> {
         self.sections
             .iter()
             .find(|section| section.values.contains_key(key))
@@ -83,16 +83,16 @@ pub(super) fn nested<'v>(value: &'v str, key: &str) -> Option<&'v str> {
 }
 
 #[derive(Default)]
-struct Reader {
-    ini: Ini,
+struct IniParser {
+    ini: IniFile,
     /// The index of the open section.
     section: Option<usize>,
     /// The last key of that section, with its indentation.
     key: Option<(String, usize)>,
 }
 
-impl Reader {
-    fn read_line(&mut self, number: usize, line: &str) -> Result<(), Fault> {
+impl IniParser {
+    fn read_line(&mut self, number: usize, line: &str) -> Result<(), IniSyntaxError> {
         let text = line.trim();
         if text.is_empty() || text.starts_with(['#', ';']) {
             return Ok(());
@@ -101,7 +101,11 @@ impl Reader {
         if let Some(value) = self.value_above(depth) {
             *value += &format!("\n{text}");
             let is_wrong = value.starts_with('\n') && !text.contains('=');
-            return if is_wrong { Err(Fault::NotNested) } else { Ok(()) };
+            return if is_wrong {
+                Err(IniSyntaxError::NotNested)
+            } else {
+                Ok(())
+            };
         }
         self.key = None;
         match text.strip_prefix('[').and_then(|rest| rest.rsplit_once(']')) {
@@ -116,29 +120,29 @@ impl Reader {
         self.ini.sections[self.section?].values.get_mut(key)
     }
 
-    fn open(&mut self, heading: &str, line: usize) -> Result<(), Fault> {
+    fn open(&mut self, heading: &str, line: usize) -> Result<(), IniSyntaxError> {
         let sections = &mut self.ini.sections;
         let known = sections.iter().position(|section| section.heading == heading);
         self.section = known.or(Some(sections.len()));
         match known {
-            None => sections.push(Section {
+            None => sections.push(IniSection {
                 heading: heading.to_owned(),
                 line,
-                values: Values::new(),
+                values: IniValues::new(),
             }),
             Some(_) if heading == DEFAULTS => {}
-            Some(_) => return Err(Fault::RepeatedHeading),
+            Some(_) => return Err(IniSyntaxError::RepeatedHeading),
         }
         Ok(())
     }
 
-    fn add(&mut self, text: &str, depth: usize) -> Result<(), Fault> {
+    fn add(&mut self, text: &str, depth: usize) -> Result<(), IniSyntaxError> {
         let pair = text.split_once(['=', ':']).filter(|(key, _)| !key.is_empty());
-        let (key, value) = pair.ok_or(Fault::Unknown)?;
+        let (key, value) = pair.ok_or(IniSyntaxError::Unknown)?;
         let key = key.trim().to_lowercase();
-        let values = &mut self.ini.sections[self.section.ok_or(Fault::NoHeading)?].values;
+        let values = &mut self.ini.sections[self.section.ok_or(IniSyntaxError::NoHeading)?].values;
         if values.contains_key(&key) {
-            return Err(Fault::RepeatedKey);
+            return Err(IniSyntaxError::RepeatedKey);
         }
         values.insert(key.clone(), value.trim().to_owned());
         self.key = Some((key, depth));

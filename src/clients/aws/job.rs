@@ -10,39 +10,39 @@ use aws_credential_types::Credentials;
 use parking_lot::Mutex;
 
 use super::file::AwsFile;
-use super::ini::Values;
-use super::process::{Messages, split_words};
-use super::profile::{ACCESS_KEY, Profile, SECRET_KEY};
+use super::ini::IniValues;
+use super::process::{StderrMode, split_words};
+use super::profile::{ACCESS_KEY, AwsProfile, SECRET_KEY};
 use super::profile_error::ProfileError;
-use super::source::{ATTEMPT_MAX, KeysError, Source};
+use super::source::{ATTEMPT_MAX, KeysError, RoleSource};
 use super::web_identity::{StsUrl, WebIdentity};
 use crate::endpoint::variable;
 
-pub(super) struct Job {
+pub(super) struct JobAwsEnvironment {
     variable: fn(&str) -> Option<String>,
-    profile: Profile,
+    profile: AwsProfile,
 }
 
-pub(super) enum Found {
+pub(super) enum FoundKeys {
     Fixed(Credentials),
-    Role(Source),
+    Role(RoleSource),
 }
 
 /// The keys that a source gave last, and when it is asked again. One command signs many requests.
-static LAST: Mutex<Option<(Source, Credentials, Option<SystemTime>)>> = Mutex::new(None);
+static LAST: Mutex<Option<(RoleSource, Credentials, Option<SystemTime>)>> = Mutex::new(None);
 
-impl Job {
-    pub(super) fn of_process() -> Job {
-        Job {
+impl JobAwsEnvironment {
+    pub(super) fn of_process() -> JobAwsEnvironment {
+        JobAwsEnvironment {
             variable,
-            profile: Profile::of_job(),
+            profile: AwsProfile::of_job(),
         }
     }
 
     /// `None` only if nothing suggests that the job has keys.
-    pub(super) fn find(&self) -> Result<Option<Found>, KeysError> {
+    pub(super) fn find(&self) -> Result<Option<FoundKeys>, KeysError> {
         if let Some(keys) = self.in_variables() {
-            return Ok(Some(Found::Fixed(keys)));
+            return Ok(Some(FoundKeys::Fixed(keys)));
         }
         // Without the access key, botocore ignores the secret.
         if (self.variable)("AWS_ACCESS_KEY_ID").is_some() {
@@ -54,13 +54,13 @@ impl Job {
         }
         self.refuse_variable(&["AWS_CREDENTIAL_FILE"])?;
         if let Some(keys) = self.in_boto_files()? {
-            return Ok(Some(Found::Fixed(keys)));
+            return Ok(Some(FoundKeys::Fixed(keys)));
         }
         self.check_no_keys()?;
         Ok(None)
     }
 
-    /// The keys that another SDK may find where [`Job::find`] fails.
+    /// The keys that another SDK may find where [`JobAwsEnvironment::find`] fails.
     pub(super) fn guess_fixed(&self) -> Option<Credentials> {
         let has_role = self
             .get("AWS_WEB_IDENTITY_TOKEN_FILE", "web_identity_token_file")
@@ -73,24 +73,24 @@ impl Job {
         fixed(|key| (self.variable)(&key.to_uppercase()))
     }
 
-    fn in_profile(&self) -> Result<Option<Found>, KeysError> {
+    fn in_profile(&self) -> Result<Option<FoundKeys>, KeysError> {
         let profile = &self.profile;
         if profile.get("role_arn").is_some() && profile.get("web_identity_token_file").is_none() {
             self.refuse_key(&["source_profile", "credential_source"])?;
         }
         if let Some(identity) = self.web_identity()? {
-            return Ok(Some(Found::Role(Source::WebIdentity(identity))));
+            return Ok(Some(FoundKeys::Role(RoleSource::WebIdentity(identity))));
         }
         self.refuse_key(&["role_arn", "sso_account_id", "sso_role_name"])?;
         if let Some(keys) = in_section(&profile.credentials, profile.name(), profile.in_credentials())? {
-            return Ok(Some(Found::Fixed(keys)));
+            return Ok(Some(FoundKeys::Fixed(keys)));
         }
         self.refuse_key(&["login_session"])?;
         if let Some(line) = profile.get("credential_process") {
             let words = split_words(&line).ok_or(KeysError::Line)?;
-            return Ok(Some(Found::Role(Source::Process(words))));
+            return Ok(Some(FoundKeys::Role(RoleSource::Process(words))));
         }
-        Ok(in_section(&profile.config, profile.name(), profile.in_config())?.map(Found::Fixed))
+        Ok(in_section(&profile.config, profile.name(), profile.in_config())?.map(FoundKeys::Fixed))
     }
 
     /// The files of boto 2, which botocore still reads.
@@ -180,14 +180,14 @@ impl Job {
 }
 
 /// Asks the source, unless its last keys are in the first half of their life.
-pub(super) async fn keys_of(source: Source) -> Result<Credentials, KeysError> {
+pub(super) async fn keys_of(source: RoleSource) -> Result<Credentials, KeysError> {
     if let Some((last, keys, due)) = &*LAST.lock()
         && *last == source
         && due.is_none_or(|due| SystemTime::now() < due)
     {
         return Ok(keys.clone());
     }
-    let keys = source.fetch(ATTEMPT_MAX, Messages::Shown).await?;
+    let keys = source.fetch(ATTEMPT_MAX, StderrMode::Shown).await?;
     let now = SystemTime::now();
     let due = keys
         .expiry()
@@ -200,7 +200,7 @@ pub(super) async fn keys_of(source: Source) -> Result<Credentials, KeysError> {
 fn in_section(
     file: &AwsFile,
     name: &str,
-    values: Option<Values>,
+    values: Option<IniValues>,
 ) -> Result<Option<Credentials>, ProfileError> {
     let Some(values) = values.filter(|values| values.contains_key(ACCESS_KEY)) else {
         return Ok(None);
@@ -246,24 +246,24 @@ const BOTO_SECTION: &str = "Credentials";
 
 #[cfg(test)]
 mod tests {
-    use super::super::ini::Ini;
-    use super::{AwsFile, Found, Job, Profile};
+    use super::super::ini::IniFile;
+    use super::{AwsFile, AwsProfile, FoundKeys, JobAwsEnvironment};
 
     fn file(text: &str) -> AwsFile {
         let mut file = AwsFile::default();
-        file.ini = Ini::read(text);
+        file.ini = IniFile::read(text);
         file
     }
 
     fn found(variable: fn(&str) -> Option<String>, shared: &str, config: &str) -> String {
-        let profile = Profile {
+        let profile = AwsProfile {
             names: [Some("job".into()), None],
             credentials: file(&format!("[job]\n{shared}")),
             config: file(&format!("[profile job]\n{config}")),
         };
-        match (Job { variable, profile }).find() {
-            Ok(Some(Found::Fixed(keys))) => keys.access_key_id().to_owned(),
-            Ok(Some(Found::Role(source))) => source.to_string(),
+        match (JobAwsEnvironment { variable, profile }).find() {
+            Ok(Some(FoundKeys::Fixed(keys))) => keys.access_key_id().to_owned(),
+            Ok(Some(FoundKeys::Role(source))) => source.to_string(),
             Ok(None) => "nothing".into(),
             Err(error) => error.to_string(),
         }

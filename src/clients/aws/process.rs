@@ -6,48 +6,48 @@ use aws_credential_types::Credentials;
 use serde_json::Value;
 use tokio::process::Command;
 
-use super::answer::{Answer, Cause};
+use super::response::{FetchKeysError, KeysResponse};
 use crate::net::command::output_of;
 
 /// What becomes of the command's standard error.
 #[derive(Clone, Copy)]
-pub(super) enum Messages {
+pub(super) enum StderrMode {
     /// A person reads it.
     Shown,
     /// It could bring secrets into a log.
     Dropped,
 }
 
-pub(super) async fn fetch(words: &[String], messages: Messages) -> Result<Credentials, Cause> {
+pub(super) async fn fetch(words: &[String], stderr: StderrMode) -> Result<Credentials, FetchKeysError> {
     let mut words = words.iter();
     let mut command = Command::new(words.next().map_or("", |program| program));
-    command.args(words).stderr(match messages {
-        Messages::Shown => Stdio::inherit(),
-        Messages::Dropped => Stdio::null(),
+    command.args(words).stderr(match stderr {
+        StderrMode::Shown => Stdio::inherit(),
+        StderrMode::Dropped => Stdio::null(),
     });
     let (status, output) = output_of(command, OUTPUT_BYTES_MAX)
         .await
-        .map_err(Cause::NotRun)?;
+        .map_err(FetchKeysError::NotRun)?;
     match status.success() {
         true => read(&output),
-        false => Err(Cause::Exit(status)),
+        false => Err(FetchKeysError::Exit(status)),
     }
 }
 
-fn read(output: &[u8]) -> Result<Credentials, Cause> {
+fn read(output: &[u8]) -> Result<Credentials, FetchKeysError> {
     let printed: Value = serde_json::from_slice(output).unwrap_or_default();
     if printed["Version"] != 1 {
-        return Err(Cause::Lacks("JSON with \"Version\": 1"));
+        return Err(FetchKeysError::MissingField("JSON with \"Version\": 1"));
     }
     let expiration = &printed["Expiration"];
-    let answer = Answer {
+    let response = KeysResponse {
         access_key: printed["AccessKeyId"].as_str(),
         secret_key: printed["SecretAccessKey"].as_str(),
         session_token: printed["SessionToken"].as_str(),
         // A value that is no text must not count as "never".
         expiration: (!expiration.is_null()).then(|| expiration.as_str().unwrap_or_default()),
     };
-    answer.credentials()
+    response.credentials()
 }
 
 /// The words of a `credential_process` line, as aws-cli and boto3 split it: quotes and backslashes work as in a

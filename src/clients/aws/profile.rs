@@ -1,22 +1,22 @@
 //! The job's profile in the files of the AWS tools, chosen as botocore does.
 
 use super::file::AwsFile;
-use super::ini::{Values, nested};
+use super::ini::{IniValues, nested};
 use super::process::split_words;
 use super::profile_error::ProfileError;
 use crate::endpoint::variable;
 
 /// It has no `Debug`, because the files have secrets.
-pub(super) struct Profile {
+pub(super) struct AwsProfile {
     /// The values of `AWS_PROFILE` and `AWS_DEFAULT_PROFILE`.
     pub(super) names: [Option<String>; 2],
     pub(super) credentials: AwsFile,
     pub(super) config: AwsFile,
 }
 
-impl Profile {
-    pub(super) fn of_job() -> Profile {
-        Profile {
+impl AwsProfile {
+    pub(super) fn of_job() -> AwsProfile {
+        AwsProfile {
             names: ["AWS_PROFILE", "AWS_DEFAULT_PROFILE"].map(variable),
             credentials: AwsFile::find("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials"),
             config: AwsFile::find("AWS_CONFIG_FILE", "~/.aws/config"),
@@ -66,11 +66,11 @@ impl Profile {
             .filter(|value| !value.is_empty())
     }
 
-    pub(super) fn in_credentials(&self) -> Option<Values> {
+    pub(super) fn in_credentials(&self) -> Option<IniValues> {
         self.credentials.ini.values(|heading| heading == self.name())
     }
 
-    pub(super) fn in_config(&self) -> Option<Values> {
+    pub(super) fn in_config(&self) -> Option<IniValues> {
         let name = self.name();
         let fits =
             |heading: &str| heading == DEFAULT && name == DEFAULT || is_heading(heading, "profile", name);
@@ -78,7 +78,7 @@ impl Profile {
     }
 
     /// Its sections under both forms of a heading, as some other SDKs read them.
-    pub(super) fn in_any_form(&self) -> impl Iterator<Item = Values> {
+    pub(super) fn in_any_form(&self) -> impl Iterator<Item = IniValues> {
         let fits = |heading: &str| heading == self.name() || is_heading(heading, "profile", self.name());
         let files = [&self.credentials, &self.config].into_iter();
         files.filter_map(move |file| file.ini.values(fits))

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-use super::ini::Fault;
+use super::ini::IniSyntaxError;
 
 /// Why the job's keys are not known. No variant shows a value from a file.
 #[derive(Debug, thiserror::Error)]
@@ -12,11 +12,11 @@ pub(crate) enum ProfileError {
     Unread { path: PathBuf, cause: ErrorKind },
     #[error("{} is not UTF-8; save it as UTF-8 without a byte order mark", path.display())]
     NoText { path: PathBuf },
-    #[error("{}:{line}: {fault}", path.display())]
+    #[error("{}:{line}: {syntax_error}", path.display())]
     Syntax {
         path: PathBuf,
         line: usize,
-        fault: Fault,
+        syntax_error: IniSyntaxError,
     },
     #[error("{variable} names {}, which doesn't exist; correct it, or set it to /dev/null if the job has no keys", path.display())]
     Missing { variable: &'static str, path: PathBuf },

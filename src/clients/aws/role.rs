@@ -1,4 +1,4 @@
-//! The keys of a listener's role. Requests only read them, and a task of the server renews them. Making a [`Role`]
+//! The keys of a listener's role. Requests only read them, and a task of the server renews them. Making a [`AwsRole`]
 //! asks no source, so a command that only reads the configuration has no effect.
 //!
 //! Keys expire by the wall clock, which goes on while a machine is suspended.
@@ -10,27 +10,27 @@ use arc_swap::ArcSwap;
 use aws_credential_types::Credentials;
 use tokio::time::Instant;
 
-use super::process::Messages;
-use super::source::{ATTEMPT_MAX, KeysError, Source};
-use crate::base::pause::Pause;
+use super::process::StderrMode;
+use super::source::{ATTEMPT_MAX, KeysError, RoleSource};
+use crate::base::backoff::Backoff;
 
 #[derive(Debug)]
-pub(crate) struct Role {
-    pub source: Source,
+pub(crate) struct AwsRole {
+    pub source: RoleSource,
     /// The roles before and after a reload share it, so that requests under way get new keys too.
-    state: OnceLock<Arc<ArcSwap<State>>>,
+    state: OnceLock<Arc<ArcSwap<RoleState>>>,
 }
 
 #[derive(Default)]
-struct State {
+struct RoleState {
     /// The last keys. They may have expired.
-    held: Option<Held>,
+    cached: Option<CachedKeys>,
     /// Why the last attempt has failed.
     failure: Option<String>,
 }
 
 #[derive(Clone)]
-struct Held {
+struct CachedKeys {
     keys: Credentials,
     /// So long before their end, the keys sign nothing any more: the request still has to reach the store.
     margin: Duration,
@@ -39,35 +39,35 @@ struct Held {
 /// Why a role has no valid keys.
 #[derive(Debug, thiserror::Error)]
 #[error("the gate has no valid keys for the store: {0}")]
-pub(crate) struct NoKeys(String);
+pub(crate) struct NoKeysError(String);
 
 /// When a role is renewed next. The first of the two clocks counts, because the wall clock can be set back.
-pub(crate) struct Due(SystemTime, Instant);
+pub(crate) struct RenewalDeadline(SystemTime, Instant);
 
-impl Role {
-    pub fn new(source: Source) -> Role {
+impl AwsRole {
+    pub fn new(source: RoleSource) -> AwsRole {
         let state = OnceLock::new();
-        Role { source, state }
+        AwsRole { source, state }
     }
 
     /// Takes over the keys of the role before a reload. This must be the first use of `self`.
-    pub fn continue_from(&self, before: &Role) {
+    pub fn continue_from(&self, before: &AwsRole) {
         self.state.get_or_init(|| Arc::clone(before.state()));
     }
 
     /// The keys for a signature.
-    pub fn keys(&self, now: SystemTime) -> Result<Credentials, NoKeys> {
+    pub fn keys(&self, now: SystemTime) -> Result<Credentials, NoKeysError> {
         Ok(self.state().load().valid(now, 1)?.clone())
     }
 
-    /// Checks that a request may raise a mark. The margin is larger than that of [`Role::keys`], because the raise
+    /// Checks that a request may raise a mark. The margin is larger than that of [`AwsRole::keys`], because the raise
     /// takes time.
-    pub fn check(&self, now: SystemTime) -> Result<(), NoKeys> {
+    pub fn check(&self, now: SystemTime) -> Result<(), NoKeysError> {
         self.state().load().valid(now, 2).map(drop)
     }
 
     pub fn has_had_keys(&self) -> bool {
-        self.state().load().held.is_some()
+        self.state().load().cached.is_some()
     }
 
     pub fn has_failed(&self) -> bool {
@@ -77,80 +77,81 @@ impl Role {
     /// Asks the source once. After a failure the earlier keys stay. Calls must not overlap.
     pub async fn renew(&self) -> Result<(), KeysError> {
         // An attempt that hangs should leave time for another one.
-        let limit = self.left().filter(|left| !left.is_zero());
+        let limit = self.remaining_lifetime().filter(|left| !left.is_zero());
         let limit = limit.map_or(ATTEMPT_MAX, |left| (left / 2).clamp(ATTEMPT_MIN, ATTEMPT_MAX));
-        let fetched = self.source.fetch(limit, Messages::Dropped).await;
-        self.note(&fetched, SystemTime::now());
+        let fetched = self.source.fetch(limit, StderrMode::Dropped).await;
+        self.record_fetch(&fetched, SystemTime::now());
         fetched.map(drop)
     }
 
     /// The pauses after attempts that fail. None is longer than 10 s.
-    pub fn retry() -> Pause {
-        Pause::new(2 * PAUSE_MIN, Duration::from_secs(6))
+    pub fn retry() -> Backoff {
+        Backoff::new(2 * PAUSE_MIN, Duration::from_secs(6))
     }
 
-    /// The time of the next attempt. After a failure, `retry` is the next pause of [`Role::retry`].
-    pub fn due(&self, retry: Option<Duration>) -> Due {
-        let pause = pause(self.left(), retry);
-        Due(SystemTime::now() + pause, Instant::now() + pause)
+    /// The time of the next attempt. After a failure, `retry` is the next pause of [`AwsRole::retry`].
+    pub fn due(&self, retry: Option<Duration>) -> RenewalDeadline {
+        let pause = pause(self.remaining_lifetime(), retry);
+        RenewalDeadline(SystemTime::now() + pause, Instant::now() + pause)
     }
 
     /// How long the last keys still live. `None` if there are none, or they never expire.
-    pub fn left(&self) -> Option<Duration> {
-        let end = self.state().load().held.as_ref()?.keys.expiry()?;
+    pub fn remaining_lifetime(&self) -> Option<Duration> {
+        let end = self.state().load().cached.as_ref()?.keys.expiry()?;
         Some(end.duration_since(SystemTime::now()).unwrap_or_default())
     }
 
-    fn note(&self, fetched: &Result<Credentials, KeysError>, now: SystemTime) {
-        let held = match fetched {
+    fn record_fetch(&self, fetched: &Result<Credentials, KeysError>, now: SystemTime) {
+        let cached = match fetched {
             Ok(keys) => {
                 let life = keys.expiry().and_then(|end| end.duration_since(now).ok());
                 let margin = (life.unwrap_or_default() / 16).min(MARGIN_MAX);
                 let keys = keys.clone();
-                Some(Held { keys, margin })
+                Some(CachedKeys { keys, margin })
             }
-            Err(_) => self.state().load().held.clone(),
+            Err(_) => self.state().load().cached.clone(),
         };
         let failure = fetched.as_ref().err().map(ToString::to_string);
-        self.state().store(Arc::new(State { held, failure }));
+        self.state().store(Arc::new(RoleState { cached, failure }));
     }
 
-    fn state(&self) -> &Arc<ArcSwap<State>> {
+    fn state(&self) -> &Arc<ArcSwap<RoleState>> {
         self.state.get_or_init(Arc::default)
     }
 }
 
-impl State {
-    fn valid(&self, now: SystemTime, margins: u32) -> Result<&Credentials, NoKeys> {
-        let lasts = |held: &&Held| {
-            held.keys
+impl RoleState {
+    fn valid(&self, now: SystemTime, margins: u32) -> Result<&Credentials, NoKeysError> {
+        let lasts = |cached: &&CachedKeys| {
+            cached
+                .keys
                 .expiry()
-                .is_none_or(|end| now + held.margin * margins < end)
+                .is_none_or(|end| now + cached.margin * margins < end)
         };
         let why = || {
-            NoKeys(
+            NoKeysError(
                 self.failure
                     .as_deref()
                     .unwrap_or("it is waiting for new ones")
                     .to_owned(),
             )
         };
-        self.held
+        self.cached
             .as_ref()
             .filter(lasts)
-            .map(|held| &held.keys)
+            .map(|cached| &cached.keys)
             .ok_or_else(why)
     }
 }
 
 /// Never shows the keys.
-impl std::fmt::Debug for State {
+impl std::fmt::Debug for RoleState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.failure.fmt(f)
     }
 }
 
-impl Due {
+impl RenewalDeadline {
     /// Looks at the wall clock once a second, because timers stand still while a machine is suspended.
     pub async fn reached(&self) {
         while SystemTime::now() < self.0 && Instant::now() < self.1 {
@@ -164,7 +165,7 @@ fn pause(left: Option<Duration>, retry: Option<Duration>) -> Duration {
     let pause = match retry {
         None => {
             let longest = left.map_or(PAUSE_MAX, |left| (left / 2).min(PAUSE_MAX));
-            longest * 3 / 4 + Pause::jittered(longest / 6)
+            longest * 3 / 4 + Backoff::jittered(longest / 6)
         }
         Some(retry) => {
             let left = left.filter(|left| !left.is_zero());
@@ -184,19 +185,19 @@ const PAUSE_MAX: Duration = Duration::from_mins(30);
 mod tests {
     use std::time::{Duration, SystemTime};
 
-    use super::{Credentials, Due, Instant, KeysError, Role, Source, pause};
+    use super::{AwsRole, Credentials, Instant, KeysError, RenewalDeadline, RoleSource, pause};
 
     #[test]
     fn old_keys_serve_until_shortly_before_their_end_by_the_wall_clock() {
         let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
         let (before, role) = (
-            Role::new(Source::Process(vec![])),
-            Role::new(Source::Process(vec![])),
+            AwsRole::new(RoleSource::Process(vec![])),
+            AwsRole::new(RoleSource::Process(vec![])),
         );
         role.continue_from(&before);
         assert!(role.check(at(0)).is_err());
-        role.note(&Ok(Credentials::new("a", "s", None, Some(at(3600)), "")), at(0));
-        role.note(&Err(KeysError::NoRole), at(1800));
+        role.record_fetch(&Ok(Credentials::new("a", "s", None, Some(at(3600)), "")), at(0));
+        role.record_fetch(&Err(KeysError::NoRole), at(1800));
         let serves = |seconds| {
             (
                 before.check(at(seconds)).is_ok(),
@@ -215,7 +216,7 @@ mod tests {
         let ms = |left: Option<u64>, retry| pause(left.map(Duration::from_secs), retry).as_millis();
         assert!((1500..=2000).contains(&ms(Some(4), None)));
         assert!((1_350_000..=1_800_000).contains(&ms(None, None)));
-        let mut retry = Role::retry();
+        let mut retry = AwsRole::retry();
         let pauses = [(); 9].map(|()| ms(Some(0), Some(retry.next())));
         assert!(
             pauses[0] < 750 && (3000..10_000).contains(&pauses[8]),
@@ -227,8 +228,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn renewal_is_due_as_soon_as_one_clock_says_so() {
         let (hour, began) = (Duration::from_hours(1), Instant::now());
-        Due(SystemTime::now(), began + hour).reached().await;
-        Due(SystemTime::now() + hour, began).reached().await;
+        RenewalDeadline(SystemTime::now(), began + hour).reached().await;
+        RenewalDeadline(SystemTime::now() + hour, began).reached().await;
         assert!(began.elapsed().is_zero());
     }
 }

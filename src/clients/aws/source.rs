@@ -8,13 +8,13 @@ use std::time::Duration;
 use aws_credential_types::Credentials;
 use tokio::time::timeout;
 
-use super::answer::Cause;
-use super::process::{self, Messages};
+use super::process::{self, StderrMode};
 use super::profile_error::ProfileError;
+use super::response::FetchKeysError;
 use super::web_identity::WebIdentity;
 
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum RoleSource {
     WebIdentity(WebIdentity),
     /// The program of a `credential_process`, and its arguments.
     Process(Vec<String>),
@@ -24,7 +24,7 @@ pub(crate) enum Source {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KeysError {
     #[error("{origin} gives no keys for S3: {cause}")]
-    Failed { origin: String, cause: Cause },
+    Failed { origin: String, cause: FetchKeysError },
     #[error("the job has a web identity token but no role; set AWS_ROLE_ARN, or role_arn in its profile")]
     NoRole,
     #[error("the job's address of STS can't be used: {0}; correct AWS_ENDPOINT_URL_STS")]
@@ -38,17 +38,17 @@ pub(crate) enum KeysError {
 /// How long a source may take.
 pub(super) const ATTEMPT_MAX: Duration = Duration::from_secs(30);
 
-impl Source {
+impl RoleSource {
     /// Keys that have not expired. A command is killed at the `limit`, or if this call is dropped.
-    pub(super) async fn fetch(&self, limit: Duration, messages: Messages) -> Result<Credentials, KeysError> {
+    pub(super) async fn fetch(&self, limit: Duration, stderr: StderrMode) -> Result<Credentials, KeysError> {
         let asking = async {
             match self {
-                Source::WebIdentity(identity) => identity.fetch().await,
-                Source::Process(words) => process::fetch(words, messages).await,
+                RoleSource::WebIdentity(identity) => identity.fetch().await,
+                RoleSource::Process(words) => process::fetch(words, stderr).await,
             }
         };
         let fetched = timeout(limit, Box::pin(asking)).await;
-        let fetched = fetched.unwrap_or(Err(Cause::Late(limit)));
+        let fetched = fetched.unwrap_or(Err(FetchKeysError::TimedOut(limit)));
         fetched.map_err(|cause| KeysError::Failed {
             origin: self.to_string(),
             cause,
@@ -56,13 +56,13 @@ impl Source {
     }
 }
 
-impl fmt::Display for Source {
+impl fmt::Display for RoleSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Source::WebIdentity(identity) => {
+            RoleSource::WebIdentity(identity) => {
                 write!(f, "the role {} at {}", identity.role_arn, identity.sts_url)
             }
-            Source::Process(words) => {
+            RoleSource::Process(words) => {
                 write!(f, "credential_process {}", words.first().map_or("", |word| word))
             }
         }
@@ -70,7 +70,7 @@ impl fmt::Display for Source {
 }
 
 /// A command's arguments may be secret.
-impl fmt::Debug for Source {
+impl fmt::Debug for RoleSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }

@@ -15,11 +15,11 @@ use hyper::{Request, Response, Uri};
 use quick_xml::escape::unescape;
 use tokio::time::timeout;
 
-use super::answer::{Answer, Cause};
+use super::response::{FetchKeysError, KeysResponse};
 use crate::base::Secret;
 use crate::base::percent::encoded;
 use crate::clients::xml::xml_element;
-use crate::net::{ClientFiles, ClientTls, Stream, Unfit, ask, dial};
+use crate::net::{ClientTls, ClientTlsFiles, NetStream, TlsFileError, dial, send_request};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct WebIdentity {
@@ -40,26 +40,29 @@ pub(crate) struct StsUrl(Uri);
 
 impl WebIdentity {
     /// Reads both files anew, because the platform replaces them.
-    pub(super) async fn fetch(&self) -> Result<Credentials, Cause> {
+    pub(super) async fn fetch(&self) -> Result<Credentials, FetchKeysError> {
         let own = self.clone();
         let files = tokio::task::spawn_blocking(move || (own.token(), own.tls())).await;
-        let (token, tls) = files.map_err(|error| Cause::Unreachable(error.into()))?;
-        let (token, tls) = (token?, tls.map_err(|unfit| Cause::Authorities(unfit.what))?);
-        let answer = timeout(ANSWER_MAX, self.ask(&token, tls)).await;
-        let answer = answer.map_err(|_late| Cause::Late(ANSWER_MAX))?;
-        read(&answer.map_err(Cause::Unreachable)?, token.reveal())
+        let (token, tls) = files.map_err(|error| FetchKeysError::Unreachable(error.into()))?;
+        let (token, tls) = (
+            token?,
+            tls.map_err(|invalid| FetchKeysError::Authorities(invalid.what))?,
+        );
+        let response = timeout(RESPONSE_TIMEOUT, self.call_sts(&token, tls)).await;
+        let response = response.map_err(|_late| FetchKeysError::TimedOut(RESPONSE_TIMEOUT))?;
+        read(&response.map_err(FetchKeysError::Unreachable)?, token.reveal())
     }
 
-    pub fn token(&self) -> Result<Secret, Cause> {
-        read_token(&self.token_file).map_err(|error| Cause::TokenFile {
+    pub fn token(&self) -> Result<Secret, FetchKeysError> {
+        read_token(&self.token_file).map_err(|error| FetchKeysError::TokenFile {
             path: self.token_file.clone(),
             error,
         })
     }
 
     /// `None` for `http`.
-    pub fn tls(&self) -> Result<Option<ClientTls>, Unfit> {
-        let files = ClientFiles {
+    pub fn tls(&self) -> Result<Option<ClientTls>, TlsFileError> {
+        let files = ClientTlsFiles {
             ca: self.ca_file.clone(),
             pair: None,
             alpn: None,
@@ -68,7 +71,7 @@ impl WebIdentity {
         self.sts_url.has_tls().then(load).transpose()
     }
 
-    async fn ask(&self, token: &Secret, tls: Option<ClientTls>) -> io::Result<Response<Bytes>> {
+    async fn call_sts(&self, token: &Secret, tls: Option<ClientTls>) -> io::Result<Response<Bytes>> {
         let StsUrl(url) = &self.sts_url;
         let request = Request::post(url.path())
             .header("host", url.authority().map_or("", |host| host.as_str()))
@@ -78,9 +81,9 @@ impl WebIdentity {
         let socket = dial((self.sts_url.host(), self.sts_url.port())).await?;
         let stream = match tls {
             Some(tls) => tls.connect(socket).await?,
-            None => Stream::tcp(socket),
+            None => NetStream::tcp(socket),
         };
-        ask(stream, request, BYTES_MAX).await
+        send_request(stream, request, BYTES_MAX).await
     }
 
     fn form(&self, token: &Secret) -> String {
@@ -154,27 +157,27 @@ fn read_token(path: &Path) -> io::Result<Secret> {
     })
 }
 
-fn read(answer: &Response<Bytes>, token: &str) -> Result<Credentials, Cause> {
-    let text = |name| unescape(xml_element(answer, name)?.trim()).ok();
-    if answer.status() != 200 {
+fn read(response: &Response<Bytes>, token: &str) -> Result<Credentials, FetchKeysError> {
+    let text = |name| unescape(xml_element(response, name)?.trim()).ok();
+    if response.status() != 200 {
         let said = ["Code", "Message"].into_iter().filter_map(text);
         let said = said.map(|part| format!(": {}", without_token(&part, token)));
-        return Err(Cause::Refused(format!(
+        return Err(FetchKeysError::Refused(format!(
             "{}{}",
-            answer.status(),
+            response.status(),
             said.collect::<String>()
         )));
     }
     let [access_key, secret_key, session_token, expiration] =
         ["AccessKeyId", "SecretAccessKey", "SessionToken", "Expiration"].map(text);
-    let answer = Answer {
+    let response = KeysResponse {
         access_key: access_key.as_deref(),
         secret_key: secret_key.as_deref(),
         session_token: session_token.as_deref(),
         // The keys of STS always expire.
         expiration: Some(expiration.as_deref().unwrap_or_default()),
     };
-    answer.credentials()
+    response.credentials()
 }
 
 /// A server's text as one short line. It may repeat the token, also encoded or in part.
@@ -192,7 +195,7 @@ fn without_token(text: &str, token: &str) -> String {
     line
 }
 
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// For the token and for the answer. AWS takes tokens of up to 20,000 characters.
 const BYTES_MAX: usize = 64 << 10;
 const SHOWN_MAX: usize = 200;
@@ -209,9 +212,9 @@ mod tests {
     #[test]
     fn a_refusal_is_shown_without_the_token() {
         let body = "<Error><Code>Invalid</Code><Message>&quot;head.0123456789.tail+&quot;\nor x012345678</Message></Error>";
-        let answer = Response::builder().status(400).body(body.into()).unwrap();
+        let response = Response::builder().status(400).body(body.into()).unwrap();
         assert_eq!(
-            read(&answer, "head.0123456789.tail+").unwrap_err().to_string(),
+            read(&response, "head.0123456789.tail+").unwrap_err().to_string(),
             "STS answers 400 Bad Request: Invalid: \"(the token)\" or x*********"
         );
     }

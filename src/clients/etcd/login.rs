@@ -14,50 +14,50 @@ use tonic::{Code, Status};
 use tower::util::BoxCloneSyncService;
 use tower::{ServiceExt, service_fn};
 
-use super::{INVALID_ARGUMENT, chain, code_of, needs_login};
-use crate::base::pause::Pause;
+use super::{INVALID_ARGUMENT, code_of, error_chain, needs_login};
+use crate::base::backoff::Backoff;
 
 /// Gives the user and the password, or the status that requests then fail with. It is called for each attempt.
-pub(crate) type Credentials = Arc<dyn Fn() -> Result<(String, String), Status> + Send + Sync>;
+pub(crate) type CredentialsProvider = Arc<dyn Fn() -> Result<(String, String), Status> + Send + Sync>;
 
 /// All clones share the token.
 #[derive(Clone)]
-pub(crate) struct Login {
+pub(crate) struct EtcdLogin {
     /// `None` if no user is configured.
-    credentials: Option<Credentials>,
-    state: Arc<Mutex<State>>,
+    credentials: Option<CredentialsProvider>,
+    state: Arc<Mutex<EtcdLoginState>>,
 }
 
-struct State {
+struct EtcdLoginState {
     /// `None` also if etcd has no users.
     token: Option<HeaderValue>,
     /// How many logins have succeeded.
     count: u64,
     /// Requests wait for the next login.
-    is_over: bool,
+    is_expired: bool,
     /// No request has succeeded since the latest login.
     is_unproven: bool,
     /// When the first request was sent after the last answer, among those whose token etcd checks.
     silent_since: Option<Instant>,
     /// The attempt that runs, or the one that has failed, until its pause is over.
-    attempt: Option<Attempt>,
-    pause: Pause,
+    attempt: Option<LoginAttempt>,
+    pause: Backoff,
 }
 
-type Attempt = watch::Receiver<Option<Result<(), Status>>>;
+type LoginAttempt = watch::Receiver<Option<Result<(), Status>>>;
 
-impl Login {
-    pub(crate) fn new(credentials: Option<Credentials>) -> Login {
-        let state = State {
+impl EtcdLogin {
+    pub(crate) fn new(credentials: Option<CredentialsProvider>) -> EtcdLogin {
+        let state = EtcdLoginState {
             token: None,
             count: 0,
-            is_over: true,
+            is_expired: true,
             is_unproven: false,
             silent_since: None,
             attempt: None,
-            pause: Pause::new(PAUSE_MIN, PAUSE_MAX),
+            pause: Backoff::new(PAUSE_MIN, PAUSE_MAX),
         };
-        Login {
+        EtcdLogin {
             credentials,
             state: Arc::new(Mutex::new(state)),
         }
@@ -65,7 +65,7 @@ impl Login {
 
     /// Sends a request with a client that was made for this login. Logs in first if that is needed, and again if etcd
     /// refuses the token. Each change of a user or a role ends all logins with JWT, and such changes often come in a row.
-    pub(crate) async fn ask<T>(
+    pub(crate) async fn call<T>(
         &self,
         client: &Client,
         request: impl AsyncFn(Client) -> Result<T, Error>,
@@ -79,10 +79,10 @@ impl Login {
                 outcome_of(attempt).await?;
             }
             let count = self.state.lock().count;
-            let answer = request(client.clone()).await;
-            self.state.lock().note(count, answer.as_ref().err());
-            if logins_left == 0 || !answer.as_ref().is_err_and(needs_login) {
-                return answer;
+            let response = request(client.clone()).await;
+            self.state.lock().record_result(count, response.as_ref().err());
+            if logins_left == 0 || !response.as_ref().is_err_and(needs_login) {
+                return response;
             }
             logins_left -= 1;
         }
@@ -90,42 +90,46 @@ impl Login {
 
     /// A token that only meets silence is replaced too, while requests go on with it. etcd's simple tokens name an index
     /// of its log, and a restored etcd holds their requests until it has reached that index.
-    fn attempt_to_wait_for(&self, client: &Client, credentials: &Credentials) -> Option<Attempt> {
+    fn attempt_to_wait_for(
+        &self,
+        client: &Client,
+        credentials: &CredentialsProvider,
+    ) -> Option<LoginAttempt> {
         let mut state = self.state.lock();
         let is_doubtful = state.silent_since.is_some_and(|at| at.elapsed() > SILENCE_MAX);
-        if state.attempt.is_none() && (state.is_over || is_doubtful) {
+        if state.attempt.is_none() && (state.is_expired || is_doubtful) {
             let delay = match std::mem::take(&mut state.is_unproven) {
                 true => state.pause.next(),
                 false => Duration::ZERO,
             };
-            let (tell, attempt) = watch::channel(None);
+            let (outcome_sender, attempt) = watch::channel(None);
             let (login, client, credentials) = (self.clone(), client.clone(), Arc::clone(credentials));
             tokio::spawn(async move {
                 sleep(delay).await;
-                login.attempt(&client, &credentials, &tell).await;
+                login.attempt(&client, &credentials, &outcome_sender).await;
             });
             state.attempt = Some(attempt);
         }
-        state.attempt.clone().filter(|_| state.is_over)
+        state.attempt.clone().filter(|_| state.is_expired)
     }
 
     async fn attempt(
         &self,
         client: &Client,
-        credentials: &Credentials,
-        tell: &watch::Sender<Option<Result<(), Status>>>,
+        credentials: &CredentialsProvider,
+        outcome_sender: &watch::Sender<Option<Result<(), Status>>>,
     ) {
         let late = || Status::deadline_exceeded(format!("no answer to the login within {ATTEMPT_MAX:?}"));
         let outcome = timeout(ATTEMPT_MAX, authenticate(client, credentials)).await;
         match outcome.unwrap_or_else(|_| Err(late())) {
             Ok(token) => {
-                self.state.lock().take_token(token);
-                tell.send_replace(Some(Ok(())));
+                self.state.lock().store_token(token);
+                outcome_sender.send_replace(Some(Ok(())));
             }
             Err(status) => {
                 let is_refused = code_of(&status) == INVALID_ARGUMENT;
                 let pause = self.state.lock().pause.next() * if is_refused { REFUSAL_FACTOR } else { 1 };
-                tell.send_replace(Some(Err(status)));
+                outcome_sender.send_replace(Some(Err(status)));
                 sleep(pause).await;
             }
         }
@@ -134,28 +138,28 @@ impl Login {
     }
 
     /// A channel that adds the token to each request.
-    pub(super) fn around(&self, channel: Channel) -> Channel {
+    pub(super) fn wrap_channel(&self, channel: Channel) -> Channel {
         if self.credentials.is_none() {
             return channel;
         }
         let state = Arc::clone(&self.state);
         Channel::Custom(BoxCloneSyncService::new(service_fn(move |mut request| {
-            let is_checked = state.lock().sign(&mut request);
-            let (answer, state) = (channel.clone().oneshot(request), Arc::clone(&state));
+            let is_checked = state.lock().add_token(&mut request);
+            let (response, state) = (channel.clone().oneshot(request), Arc::clone(&state));
             async move {
-                let answer = answer.await;
-                if is_checked && answer.is_ok() {
+                let response = response.await;
+                if is_checked && response.is_ok() {
                     state.lock().silent_since = None;
                 }
-                answer
+                response
             }
         })))
     }
 }
 
-impl State {
+impl EtcdLoginState {
     /// Adds the token. True if all versions of etcd check it for this request.
-    fn sign<B>(&mut self, request: &mut Request<B>) -> bool {
+    fn add_token<B>(&mut self, request: &mut Request<B>) -> bool {
         let path = request.uri().path();
         let is_checked = path.starts_with("/etcdserverpb.KV/") || path.ends_with("/LeaseGrant");
         // Some versions refuse a login that carries an expired token.
@@ -169,17 +173,17 @@ impl State {
         is_checked
     }
 
-    fn take_token(&mut self, token: Option<HeaderValue>) {
+    fn store_token(&mut self, token: Option<HeaderValue>) {
         self.token = token;
         self.count += 1;
-        (self.is_over, self.is_unproven) = (false, true);
+        (self.is_expired, self.is_unproven) = (false, true);
     }
 
     /// Learns from the end of a request that was sent after `count` logins.
-    fn note(&mut self, count: u64, error: Option<&Error>) {
+    fn record_result(&mut self, count: u64, error: Option<&Error>) {
         match error {
             _ if count != self.count => {}
-            Some(error) => self.is_over |= needs_login(error),
+            Some(error) => self.is_expired |= needs_login(error),
             None => {
                 self.is_unproven = false;
                 self.pause.reset();
@@ -188,25 +192,28 @@ impl State {
     }
 }
 
-async fn outcome_of(mut attempt: Attempt) -> Result<(), Status> {
+async fn outcome_of(mut attempt: LoginAttempt) -> Result<(), Status> {
     let outcome = attempt.wait_for(Option::is_some).await.ok();
     let outcome = outcome.and_then(|outcome| outcome.clone());
     outcome.unwrap_or_else(|| Err(Status::cancelled("the login has ended with its thread")))
 }
 
 /// Gives no token if this etcd has no users. etcdctl goes on then too.
-async fn authenticate(client: &Client, credentials: &Credentials) -> Result<Option<HeaderValue>, Status> {
+async fn authenticate(
+    client: &Client,
+    credentials: &CredentialsProvider,
+) -> Result<Option<HeaderValue>, Status> {
     let (user, password) = credentials()?;
     match client.auth_client().authenticate(user, password).await {
-        Ok(answer) => {
-            let mut token = HeaderValue::from_str(answer.token())
+        Ok(response) => {
+            let mut token = HeaderValue::from_str(response.token())
                 .map_err(|_| Status::new(Code::Internal, "etcd's login token is no text"))?;
             token.set_sensitive(true);
             Ok(Some(token))
         }
         Err(error) if error.to_string().contains("authentication is not enabled") => Ok(None),
         Err(Error::GRpcStatus(status)) => Err(status),
-        Err(other) => Err(Status::unavailable(chain(&other))),
+        Err(other) => Err(Status::unavailable(error_chain(&other))),
     }
 }
 

@@ -12,21 +12,21 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixListener};
 
 use super::password::{encrypt, mixed};
-use super::{LOGIN_DENIED, TlsNeed, UnknownPlugin};
-use crate::base::Buf;
+use super::{LOGIN_DENIED, TlsRequirement, UnknownPluginError};
+use crate::base::ByteBuf;
 use crate::clients::ConnectionEnd;
-use crate::net::{Check, Checked, ClientTls, Contents, Duplex, Like, Stream};
-use crate::wire::conversation::Conversation;
+use crate::net::{AsyncIoAdapter, CertRules, CertVerifier, ClientTls, FileContents, NetStream, VerifyLevel};
+use crate::wire::conversation::SqlConversation;
 use crate::wire::mysql::{
-    ASKS_FOR_KEY, ASKS_FOR_PASSWORD, ERR, Greeting, HEADER, LOGIN_MAX, MORE_DATA, MysqlConversation, OK,
+    ASKS_FOR_KEY, ASKS_FOR_PASSWORD, ERR, HEADER, LOGIN_MAX, MORE_DATA, MysqlConversation, MysqlGreeting, OK,
     SWITCH, header, packet, switched_nonce,
 };
 
 /// Logs in over a new connection to the server.
 pub(super) async fn log_in(
-    server: Stream,
+    server: NetStream,
     options: &Opts,
-    need: TlsNeed,
+    requirement: TlsRequirement,
 ) -> Result<(Conn, ConnectionEnd), Error> {
     let path = format!(
         "\0fencegate-{:x}",
@@ -37,8 +37,8 @@ pub(super) async fn log_in(
         .ssl_opts(None::<SslOpts>)
         .socket(Some(path));
     let relaying = async {
-        let library = Side::of(accept_own(listener).await?);
-        relay(library, Side::of(server), options, need).await
+        let library = RelaySide::of(accept_own(listener).await?);
+        relay(library, RelaySide::of(server), options, requirement).await
     };
     // The first error ends both. So the relay's error is told, and not that the library's socket has closed.
     let (connection, end) = tokio::try_join!(Conn::new(local), relaying)?;
@@ -48,8 +48,10 @@ pub(super) async fn log_in(
 /// Whether the server shows the certificate that MariaDB 11.4 or newer makes at each start. This sends no login.
 pub(crate) async fn has_automatic_certificate(options: &Opts) -> io::Result<bool> {
     let host = options.ip_or_hostname().trim_matches(['[', ']']);
-    let mut server = Side::of(Stream::tcp(TcpStream::connect((host, options.tcp_port())).await?));
-    let greeting = Greeting::parse(&server.read().await?.1).map_err(|_| not_mysql())?;
+    let mut server = RelaySide::of(NetStream::tcp(
+        TcpStream::connect((host, options.tcp_port())).await?,
+    ));
+    let greeting = MysqlGreeting::parse(&server.read().await?.1).map_err(|_| not_mysql())?;
     if !greeting.offers_tls() || memchr::memmem::find(greeting.version(), b"MariaDB").is_none() {
         return Ok(false);
     }
@@ -62,11 +64,11 @@ pub(crate) async fn has_automatic_certificate(options: &Opts) -> io::Result<bool
 }
 
 /// Any process can reach the socket, and would log in with our certificate.
-async fn accept_own(listener: UnixListener) -> io::Result<Stream> {
+async fn accept_own(listener: UnixListener) -> io::Result<NetStream> {
     loop {
         let (socket, _) = listener.accept().await?;
         if socket.peer_cred()?.pid() == Some(std::process::id().cast_signed()) {
-            return Ok(Stream::unix(socket));
+            return Ok(NetStream::unix(socket));
         }
     }
 }
@@ -74,20 +76,22 @@ async fn accept_own(listener: UnixListener) -> io::Result<Stream> {
 /// Returns after the login. A task then carries the session, until the library or the server closes its side.
 /// `None` if the server refuses. The library has its error then.
 async fn relay(
-    mut library: Side,
-    mut server: Side,
+    mut library: RelaySide,
+    mut server: RelaySide,
     options: &Opts,
-    need: TlsNeed,
+    requirement: TlsRequirement,
 ) -> Result<Option<ConnectionEnd>, Error> {
     let (_, payload) = server.read().await?;
     if payload.first() == Some(&ERR) {
         library.write(0, &payload).await?;
         return Ok(None);
     }
-    let greeting = Greeting::parse(&payload).map_err(|_| not_mysql())?;
+    let greeting = MysqlGreeting::parse(&payload).map_err(|_| not_mysql())?;
     let tls = match options.ssl_opts().filter(|_| options.socket().is_none()) {
         Some(wanted) if greeting.offers_tls() => Some(load(wanted, options.ip_or_hostname()).await?),
-        Some(_) if need == TlsNeed::Required => return Err(DriverError::NoClientSslFlagFromServer.into()),
+        Some(_) if requirement == TlsRequirement::Required => {
+            return Err(DriverError::NoClientSslFlagFromServer.into());
+        }
         Some(_) | None => None,
     };
     library.write(0, &payload).await?;
@@ -102,7 +106,7 @@ async fn relay(
         let request = login.get_mut(..TLS_REQUEST).ok_or_else(not_mysql)?;
         request[1] |= ASKS_FOR_TLS;
         server.write(1, request).await?;
-        server = Side::of(tls.upgrade(server.stream).await?);
+        server = RelaySide::of(tls.upgrade(server.stream).await?);
     }
     server.write(1 + check.shift, &login).await?;
     if !check.run(&mut library, &mut server).await? {
@@ -124,7 +128,7 @@ struct PasswordCheck {
 
 impl PasswordCheck {
     /// Returns whether the server has accepted the login.
-    async fn run(mut self, library: &mut Side, server: &mut Side) -> Result<bool, Error> {
+    async fn run(mut self, library: &mut RelaySide, server: &mut RelaySide) -> Result<bool, Error> {
         loop {
             // The read that loses keeps its bytes in its buffer.
             let (sequence, mut payload) = tokio::select! {
@@ -165,17 +169,22 @@ impl PasswordCheck {
             b"mysql_native_password" | b"caching_sha2_password" => {}
             // The library drops a last zero. This nonce has none behind it, but may end with one.
             b"client_ed25519" => payload.push(0),
-            _ => return Err(Error::Other(UnknownPlugin::named(name).into())),
+            _ => return Err(Error::Other(UnknownPluginError::named(name).into())),
         }
         self.nonce = switched_nonce(payload).unwrap_or_default().to_vec();
         Ok(())
     }
 
     /// `sequence` is that of the server's request for the password.
-    async fn send_encrypted(&mut self, password: &[u8], sequence: u8, server: &mut Side) -> io::Result<()> {
+    async fn send_encrypted(
+        &mut self,
+        password: &[u8],
+        sequence: u8,
+        server: &mut RelaySide,
+    ) -> io::Result<()> {
         server.write(sequence.wrapping_add(1), &ASKS_FOR_KEY).await?;
-        let (sequence, answer) = server.read().await?;
-        let key = answer.strip_prefix(&[MORE_DATA]);
+        let (sequence, response) = server.read().await?;
+        let key = response.strip_prefix(&[MORE_DATA]);
         let encrypted = key.and_then(|key| encrypt(key, &mixed(password, &self.nonce)));
         let encrypted = encrypted.ok_or_else(|| io::Error::other(NEEDS_TLS))?;
         self.shift = self.shift.wrapping_add(2);
@@ -184,13 +193,13 @@ impl PasswordCheck {
 }
 
 /// MySQL has no half-closed sessions, and only one side sends at a time.
-async fn carry(library: Side, server: Side) -> io::Result<()> {
-    let mut library = Duplex::new(library.stream, library.inbox);
-    let mut server = Session {
-        stream: Duplex::new(server.stream, server.inbox),
+async fn carry(library: RelaySide, server: RelaySide) -> io::Result<()> {
+    let mut library = AsyncIoAdapter::new(library.stream, library.inbox);
+    let mut server = RelayedSession {
+        stream: AsyncIoAdapter::new(server.stream, server.inbox),
         has_answered: true,
     };
-    let (mut request, mut answer) = (vec![0; PIECE_MAX], vec![0; PIECE_MAX]);
+    let (mut request, mut response) = (vec![0; PIECE_MAX], vec![0; PIECE_MAX]);
     loop {
         // The read that loses has taken no byte.
         let (to, bytes) = tokio::select! {
@@ -199,10 +208,10 @@ async fn carry(library: Side, server: Side) -> io::Result<()> {
                 server.has_answered &= len == 0;
                 (&mut server.stream, &request[..len])
             }
-            read = server.stream.read(&mut answer) => {
+            read = server.stream.read(&mut response) => {
                 let len = read?;
                 server.has_answered = len > 0;
-                (&mut library, &answer[..len])
+                (&mut library, &response[..len])
             }
         };
         if bytes.is_empty() {
@@ -215,13 +224,13 @@ async fn carry(library: Side, server: Side) -> io::Result<()> {
 
 /// The server's side after the login. A dropped connection of the library sends no `COM_QUIT`, and the server would log
 /// it as aborted. So this sends one, also at the end of the process.
-struct Session {
-    stream: Duplex,
+struct RelayedSession {
+    stream: AsyncIoAdapter,
     /// Otherwise it may wait for a lock, and has to see the end of the connection first.
     has_answered: bool,
 }
 
-impl Drop for Session {
+impl Drop for RelayedSession {
     fn drop(&mut self) {
         if self.has_answered {
             let quitting = async {
@@ -248,45 +257,45 @@ async fn load(wanted: &SslOpts, host: &str) -> io::Result<ClientTls> {
             ("key_file", "ssl-key", own.priv_key()),
         ]);
     }
-    let mut contents = Contents(Vec::new());
+    let mut contents = FileContents(Vec::new());
     for (key, option, file) in files {
         let bytes = file.read().await.map(|bytes| bytes.to_vec());
         contents.0.push((key, option.into(), bytes));
     }
     let checked = match (wanted.accept_invalid_certs(), wanted.skip_domain_validation()) {
-        (true, _) => Checked::Nothing,
-        (false, true) => Checked::Origin,
-        (false, false) => Checked::OriginAndName,
+        (true, _) => VerifyLevel::Nothing,
+        (false, true) => VerifyLevel::Origin,
+        (false, false) => VerifyLevel::OriginAndName,
     };
     let check = if wanted.disable_built_in_roots() {
-        Check::new
+        CertVerifier::new
     } else {
-        Check::with_built_in
+        CertVerifier::with_built_in
     };
     let name = wanted
         .tls_hostname_override()
         .unwrap_or(host)
         .trim_matches(['[', ']']);
-    check(&contents, Like::Database, checked)
+    check(&contents, CertRules::Database, checked)
         .and_then(|check| ClientTls::of_contents(contents, check, Some(name), None))
-        .map_err(|unfit| {
+        .map_err(|invalid| {
             io::Error::new(
                 io::ErrorKind::InvalidData,
-                unfit.for_options("ssl-ca", "ssl-cert"),
+                invalid.for_options("ssl-ca", "ssl-cert"),
             )
         })
 }
 
-struct Side {
-    stream: Stream,
-    inbox: Buf,
+struct RelaySide {
+    stream: NetStream,
+    inbox: ByteBuf,
 }
 
-impl Side {
-    fn of(stream: Stream) -> Side {
-        Side {
+impl RelaySide {
+    fn of(stream: NetStream) -> RelaySide {
+        RelaySide {
             stream,
-            inbox: Buf::default(),
+            inbox: ByteBuf::default(),
         }
     }
 

@@ -4,21 +4,21 @@ pub(crate) mod replies;
 
 use std::io;
 
-use crate::base::Buf;
-use crate::net::Stream;
-use crate::wire::resp::{ProtocolError, Replies, Value, write_command};
+use crate::base::ByteBuf;
+use crate::net::NetStream;
+use crate::wire::resp::{ReplyParser, RespError, RespValue, write_command};
 
 /// A connection to a server or a Sentinel. After an error or a cancelled call it must be dropped. Otherwise the next
 /// command would get the reply to this one.
-pub(crate) struct Connection {
-    stream: Stream,
-    inbox: Buf,
+pub(crate) struct RedisClientConnection {
+    stream: NetStream,
+    inbox: ByteBuf,
     reply_bytes_max: usize,
 }
 
 /// Why a command has no reply. An error that the server sends is a reply.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NoReply {
+pub(crate) enum NoReplyError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error("unexpected end of file")]
@@ -26,25 +26,28 @@ pub(crate) enum NoReply {
     #[error("the answer is too large")]
     TooLarge,
     #[error(transparent)]
-    Malformed(#[from] ProtocolError),
+    Malformed(#[from] RespError),
 }
 
-impl Connection {
-    pub(crate) fn new(stream: Stream, reply_bytes_max: usize) -> Connection {
-        Connection {
+impl RedisClientConnection {
+    pub(crate) fn new(stream: NetStream, reply_bytes_max: usize) -> RedisClientConnection {
+        RedisClientConnection {
             stream,
-            inbox: Buf::default(),
+            inbox: ByteBuf::default(),
             reply_bytes_max,
         }
     }
 
-    pub(crate) async fn ask(&mut self, words: &[&[u8]]) -> Result<Value, NoReply> {
+    pub(crate) async fn request(&mut self, words: &[&[u8]]) -> Result<RespValue, NoReplyError> {
         self.send(&[words]).await?;
-        self.reply().await
+        self.read_reply().await
     }
 
     /// Sends all commands in one piece.
-    pub(crate) async fn send<W: AsRef<[u8]>>(&mut self, commands: &[impl AsRef<[W]>]) -> Result<(), NoReply> {
+    pub(crate) async fn send<W: AsRef<[u8]>>(
+        &mut self,
+        commands: &[impl AsRef<[W]>],
+    ) -> Result<(), NoReplyError> {
         let mut bytes = Vec::new();
         for words in commands {
             write_command(&mut bytes, words.as_ref().iter().map(W::as_ref));
@@ -52,43 +55,47 @@ impl Connection {
         Ok(self.stream.write_all(&bytes).await?)
     }
 
-    pub(crate) async fn reply(&mut self) -> Result<Value, NoReply> {
-        let mut decoder = Decoder::default();
+    pub(crate) async fn read_reply(&mut self) -> Result<RespValue, NoReplyError> {
+        let mut decoder = ReplyDecoder::default();
         loop {
             if let Some(reply) = decoder.take(&mut self.inbox, self.reply_bytes_max)? {
                 return Ok(reply);
             }
             if self.stream.read(&mut self.inbox).await? == 0 {
-                return Err(NoReply::Closed);
+                return Err(NoReplyError::Closed);
             }
         }
     }
 
     /// Frees the buffer, with any bytes that have come behind the last reply.
     pub(crate) fn discard_input(&mut self) {
-        self.inbox = Buf::default();
+        self.inbox = ByteBuf::default();
     }
 }
 
 /// Decodes one reply as its bytes come.
 #[derive(Default)]
-pub(crate) struct Decoder {
-    replies: Replies,
+pub(crate) struct ReplyDecoder {
+    replies: ReplyParser,
     read: usize,
 }
 
-impl Decoder {
+impl ReplyDecoder {
     /// Takes the reply out of `inbox` if it is whole. Otherwise it makes room there for more.
-    pub(crate) fn take(&mut self, inbox: &mut Buf, bytes_max: usize) -> Result<Option<Value>, NoReply> {
+    pub(crate) fn take(
+        &mut self,
+        inbox: &mut ByteBuf,
+        bytes_max: usize,
+    ) -> Result<Option<RespValue>, NoReplyError> {
         let (taken, ended) = self.replies.read(&inbox.filled()[self.read..])?;
         self.read += taken;
         if ended {
-            let reply = Value::read(&inbox.filled()[..self.read]);
+            let reply = RespValue::read(&inbox.filled()[..self.read]);
             inbox.consume(self.read);
             return Ok(Some(reply?));
         }
         if self.read > bytes_max {
-            return Err(NoReply::TooLarge);
+            return Err(NoReplyError::TooLarge);
         }
         inbox.end().reserve(self.read);
         Ok(None)

@@ -1,10 +1,10 @@
 //! Reads the replies to `SENTINEL` and `INFO`. `wire/resp/addresses/` reads `CLUSTER NODES`.
 
-use crate::base::url::Host;
-use crate::wire::resp::Value;
+use crate::base::url::UrlHost;
+use crate::wire::resp::RespValue;
 
 /// A server as a Sentinel describes it: the reply to `SENTINEL MASTER`, or an element of `SENTINEL SENTINELS`.
-pub(crate) struct Instance<'r> {
+pub(crate) struct SentinelInstance<'r> {
     pub(crate) address: Option<String>,
     pub(crate) flags: Option<&'r str>,
     /// The step of this Sentinel's failover. It is empty without one.
@@ -17,11 +17,11 @@ pub(crate) struct Instance<'r> {
     pub(crate) unanswered_ms: u64,
 }
 
-impl Instance<'_> {
-    pub(crate) fn read(reply: &Value) -> Instance<'_> {
+impl SentinelInstance<'_> {
+    pub(crate) fn read(reply: &RespValue) -> SentinelInstance<'_> {
         let field = |name: &str| reply.get(name.as_bytes())?.as_str();
         let number = |name: &str| field(name)?.parse::<u64>().ok();
-        Instance {
+        SentinelInstance {
             address: field("ip").and_then(|ip| address(ip, field("port")?)),
             flags: field("flags"),
             failover_state: field("failover-state").unwrap_or_default(),
@@ -34,7 +34,7 @@ impl Instance<'_> {
 }
 
 /// Reads the reply to `SENTINEL GET-MASTER-ADDR-BY-NAME`.
-pub(crate) fn primary_address(reply: &Value) -> Option<String> {
+pub(crate) fn primary_address(reply: &RespValue) -> Option<String> {
     let [name, port] = reply.list() else { return None };
     address(name.as_str()?, port.as_str()?)
 }
@@ -42,7 +42,7 @@ pub(crate) fn primary_address(reply: &Value) -> Option<String> {
 /// `NAME:PORT`, with an IPv6 address in brackets.
 pub(crate) fn address(name: &str, port: &str) -> Option<String> {
     let name = name.to_owned();
-    Some(Host { name, port: None }.address(port.parse().ok()?))
+    Some(UrlHost { name, port: None }.address(port.parse().ok()?))
 }
 
 /// The names and values in the text of `INFO`.

@@ -4,27 +4,27 @@
 use std::path::Path;
 
 use super::text_of_file;
-use crate::config::problem::{Problem, Problems};
+use crate::config::problem::{ConfigError, ConfigProblem};
 use crate::config::tree::end_of;
 
 /// The variables in the order of the file.
-pub(crate) fn read_env_file(path: &Path) -> Result<Vec<(String, String)>, Problems> {
+pub(crate) fn read_env_file(path: &Path) -> Result<Vec<(String, String)>, ConfigError> {
     let text = text_of_file(path, "the file of variables")?;
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let (variables, errors) = parse(&text);
-    let problem = |(start, error): (usize, LineError)| Problem {
+    let problem = |(start, error): (usize, EnvLineError)| ConfigProblem {
         file: path.display().to_string(),
         at: Some(end_of(&text[..start])),
         message: error.to_string(),
     };
     match errors.is_empty() {
         true => Ok(variables),
-        false => Err(Problems(errors.into_iter().map(problem).collect())),
+        false => Err(ConfigError(errors.into_iter().map(problem).collect())),
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-enum LineError {
+enum EnvLineError {
     #[error("this line is not NAME=VALUE; correct it, or make it a comment with #")]
     NoAssignment,
     #[error(
@@ -41,10 +41,10 @@ enum LineError {
 }
 
 /// An error, with the offset of its line.
-type PlacedError = (usize, LineError);
+type PlacedEnvLineError = (usize, EnvLineError);
 
-fn parse(text: &str) -> (Vec<(String, String)>, Vec<PlacedError>) {
-    let mut scanner = Scanner {
+fn parse(text: &str) -> (Vec<(String, String)>, Vec<PlacedEnvLineError>) {
+    let mut scanner = EnvFileScanner {
         rest: text,
         variables: Vec::new(),
     };
@@ -58,14 +58,14 @@ fn parse(text: &str) -> (Vec<(String, String)>, Vec<PlacedError>) {
     (scanner.variables, errors)
 }
 
-struct Scanner<'t> {
+struct EnvFileScanner<'t> {
     rest: &'t str,
     variables: Vec<(String, String)>,
 }
 
-impl<'t> Scanner<'t> {
+impl<'t> EnvFileScanner<'t> {
     /// Reads up to the end of the line, or to its comment. A value in quotes can have further lines.
-    fn line(&mut self) -> Result<(), LineError> {
+    fn line(&mut self) -> Result<(), EnvLineError> {
         if self.is_at_end() || self.skip(";") {
             return Ok(());
         }
@@ -75,7 +75,7 @@ impl<'t> Scanner<'t> {
         let name = self.name()?;
         self.skip_blanks();
         if !self.skip("=") {
-            return Err(LineError::NoAssignment);
+            return Err(EnvLineError::NoAssignment);
         }
         let value = match self.rest.trim_start_matches(BLANKS).starts_with(QUOTES) {
             true => {
@@ -85,60 +85,60 @@ impl<'t> Scanner<'t> {
             false => self.bare_value()?,
         };
         self.set(name, value)?;
-        self.is_at_end().then_some(()).ok_or(LineError::Ambiguous)
+        self.is_at_end().then_some(()).ok_or(EnvLineError::Ambiguous)
     }
 
     /// Such a line is written for sh. It can have several variables, and the name of one that was set above.
-    fn exports(&mut self) -> Result<(), LineError> {
+    fn exports(&mut self) -> Result<(), EnvLineError> {
         while !self.is_at_end() {
             let name = self.name()?;
             if self.skip("=") {
                 let value = self.shell_word()?;
                 self.set(name, value)?;
             } else if !self.variables.iter().any(|(known, _)| known == name) {
-                return Err(LineError::NoAssignment);
+                return Err(EnvLineError::NoAssignment);
             }
         }
         Ok(())
     }
 
-    fn name(&mut self) -> Result<&'t str, LineError> {
+    fn name(&mut self) -> Result<&'t str, EnvLineError> {
         let name = self.take_until(|sign| !is_in_name(sign));
-        is_name(name).then_some(name).ok_or(LineError::NoAssignment)
+        is_name(name).then_some(name).ok_or(EnvLineError::NoAssignment)
     }
 
     /// The rest of the line without its comment, as systemd and docker take it.
-    fn bare_value(&mut self) -> Result<String, LineError> {
+    fn bare_value(&mut self) -> Result<String, EnvLineError> {
         let line = self.take_until(|sign| sign == '\n');
         let comment = [" #", "\t#"].iter().filter_map(|start| line.find(start)).min();
         let value = line[..comment.unwrap_or(line.len())].trim_matches(BLANKS);
         let is_assignment = |word: &str| word.split_once('=').is_some_and(|(name, _)| is_name(name));
         if value.contains(['$', '`']) || value.starts_with('~') {
-            Err(LineError::Substitution)
+            Err(EnvLineError::Substitution)
         } else if value.contains(['\'', '"', '\\']) || value.split(BLANKS).skip(1).any(is_assignment) {
-            Err(LineError::Ambiguous)
+            Err(EnvLineError::Ambiguous)
         } else {
             Ok(value.to_owned())
         }
     }
 
     /// One word of sh, whose pieces can have different quotes.
-    fn shell_word(&mut self) -> Result<String, LineError> {
+    fn shell_word(&mut self) -> Result<String, EnvLineError> {
         if self.rest.starts_with('~') {
-            return Err(LineError::Substitution);
+            return Err(EnvLineError::Substitution);
         }
         let mut word = String::new();
         while !self.rest.starts_with([' ', '\t', '\n']) {
-            match self.next_sign() {
+            match self.next_char() {
                 None => break,
                 Some('\'') => {
                     word += self.take_until(|sign| sign == '\'');
-                    self.next_sign().ok_or(LineError::OpenQuote)?;
+                    self.next_char().ok_or(EnvLineError::OpenQuote)?;
                 }
                 Some('"') => word += &self.double_quoted()?,
                 Some('\\') if self.skip("'") => word.push('\''),
-                Some('$' | '`') => return Err(LineError::Substitution),
-                Some('\\' | ';' | '&' | '|' | '<' | '>' | '(' | ')') => return Err(LineError::Ambiguous),
+                Some('$' | '`') => return Err(EnvLineError::Substitution),
+                Some('\\' | ';' | '&' | '|' | '<' | '>' | '(' | ')') => return Err(EnvLineError::Ambiguous),
                 Some(sign) => word.push(sign),
             }
         }
@@ -146,25 +146,25 @@ impl<'t> Scanner<'t> {
     }
 
     /// After an error it reads on to the closing quote, so that no line of the value is taken for an assignment.
-    fn double_quoted(&mut self) -> Result<String, LineError> {
+    fn double_quoted(&mut self) -> Result<String, EnvLineError> {
         let mut text = String::new();
         let mut error = None;
         loop {
-            match self.next_sign().ok_or(LineError::OpenQuote)? {
+            match self.next_char().ok_or(EnvLineError::OpenQuote)? {
                 '"' => return error.map_or(Ok(text), Err),
-                '$' | '`' => error = Some(LineError::Substitution),
-                '\\' => match self.next_sign() {
+                '$' | '`' => error = Some(EnvLineError::Substitution),
+                '\\' => match self.next_char() {
                     Some(sign @ ('"' | '\\' | '$' | '`')) => text.push(sign),
-                    _ => error = Some(LineError::Ambiguous),
+                    _ => error = Some(EnvLineError::Ambiguous),
                 },
                 sign => text.push(sign),
             }
         }
     }
 
-    fn set(&mut self, name: &str, value: String) -> Result<(), LineError> {
+    fn set(&mut self, name: &str, value: String) -> Result<(), EnvLineError> {
         if value.contains('\0') {
-            return Err(LineError::Nul);
+            return Err(EnvLineError::Nul);
         }
         self.variables.push((name.to_owned(), value));
         Ok(())
@@ -187,7 +187,7 @@ impl<'t> Scanner<'t> {
             .is_some()
     }
 
-    fn next_sign(&mut self) -> Option<char> {
+    fn next_char(&mut self) -> Option<char> {
         let mut signs = self.rest.chars();
         let sign = signs.next();
         self.rest = signs.as_str();
@@ -217,7 +217,7 @@ const ERRORS_MAX: usize = 100;
 
 #[cfg(test)]
 mod tests {
-    use super::{LineError, parse};
+    use super::{EnvLineError, parse};
 
     #[test]
     fn lines_for_sh_systemd_and_docker_give_their_values() {
@@ -262,11 +262,11 @@ mod tests {
             "export A=b&c",
         ];
         for (texts, error) in [
-            (&no_assignments[..], LineError::NoAssignment),
-            (&substitutions, LineError::Substitution),
-            (&ambiguous, LineError::Ambiguous),
-            (&["A='b\nC=d", "A=\"b"], LineError::OpenQuote),
-            (&["A=b\0"], LineError::Nul),
+            (&no_assignments[..], EnvLineError::NoAssignment),
+            (&substitutions, EnvLineError::Substitution),
+            (&ambiguous, EnvLineError::Ambiguous),
+            (&["A='b\nC=d", "A=\"b"], EnvLineError::OpenQuote),
+            (&["A=b\0"], EnvLineError::Nul),
         ] {
             for text in texts {
                 assert_eq!(parse(&format!("Z=1\n{text}\n")).1, [(4, error)], "{text}");

@@ -11,12 +11,12 @@ use crate::config::dialects::lacks;
 use crate::config::listener::{ProtocolEntry, keys_of};
 use crate::config::reader::key_path;
 use crate::config::root_keys;
-use crate::config::shape::{Key, Shape, below};
+use crate::config::shape::{KeyDefinition, ValueShape, nested_section};
 
 /// Every key, in Markdown.
 #[must_use]
 pub fn reference<S>(protocols: &[&ProtocolEntry<S>]) -> String {
-    let mut tables = Tables::default();
+    let mut tables = ReferenceTables::default();
     tables.add_chapter("At the top".into(), None, &root_keys());
     let mut links = Vec::new();
     for one in protocols {
@@ -38,33 +38,33 @@ pub fn reference<S>(protocols: &[&ProtocolEntry<S>]) -> String {
 
 /// The tables, in the order of the page.
 #[derive(Default)]
-struct Tables(Vec<Table>);
+struct ReferenceTables(Vec<ReferenceTable>);
 
-struct Table {
+struct ReferenceTable {
     title: String,
     /// The ways to the maps that have these keys. The title names the first one. A chapter has none.
     paths: Vec<String>,
-    rows: Vec<Row>,
+    rows: Vec<ReferenceRow>,
 }
 
 #[derive(PartialEq, Eq, Hash)]
-struct Row {
+struct ReferenceRow {
     key: &'static str,
     /// The cells behind the key.
     cells: String,
 }
 
-impl Tables {
+impl ReferenceTables {
     /// Adds a table of these keys, and those of the maps below them.
-    fn add_chapter(&mut self, title: String, protocol: Option<&str>, keys: &[Key]) {
+    fn add_chapter(&mut self, title: String, protocol: Option<&str>, keys: &[KeyDefinition]) {
         let at = self.0.len();
         let rows = self.rows("", protocol, keys);
         let paths = Vec::new();
-        self.0.insert(at, Table { title, paths, rows });
+        self.0.insert(at, ReferenceTable { title, paths, rows });
     }
 
     /// Adds the table of a map, unless there is an equal one. Returns the title of that table.
-    fn add_map(&mut self, path: String, protocol: Option<&str>, keys: &[Key]) -> String {
+    fn add_map(&mut self, path: String, protocol: Option<&str>, keys: &[KeyDefinition]) -> String {
         let at = self.0.len();
         let rows = self.rows(&path, protocol, keys);
         if let Some(equal) = self.0.iter_mut().find(|table| table.rows == rows) {
@@ -75,28 +75,28 @@ impl Tables {
         }
         let mark = protocol.map(|word| format!(" ({word})")).unwrap_or_default();
         let (title, paths) = (format!("`{path}`{mark}"), vec![path]);
-        self.0.insert(at, Table { title, paths, rows });
+        self.0.insert(at, ReferenceTable { title, paths, rows });
         self.0[at].title.clone()
     }
 
     /// The rows of these keys. It adds the tables that they link to.
-    fn rows(&mut self, path: &str, protocol: Option<&str>, keys: &[Key]) -> Vec<Row> {
-        let row = |key: &Key| {
+    fn rows(&mut self, path: &str, protocol: Option<&str>, keys: &[KeyDefinition]) -> Vec<ReferenceRow> {
+        let row = |key: &KeyDefinition| {
             let mut value = in_words(&key.shape);
-            if let Some((_, inner)) = below(&key.shape) {
+            if let Some((_, inner)) = nested_section(&key.shape) {
                 value = link(&value, &self.add_map(key_path(path, key.name), protocol, &inner));
             }
             let cells = format!("{value} | {} | {}", default(key), key.text);
-            Row { key: key.name, cells }
+            ReferenceRow { key: key.name, cells }
         };
-        let is_own = |key: &&Key| !protocol.is_some_and(|word| lacks(word, key.name));
+        let is_own = |key: &&KeyDefinition| !protocol.is_some_and(|word| lacks(word, key.name));
         keys.iter().filter(is_own).map(row).collect()
     }
 }
 
-impl Table {
+impl ReferenceTable {
     /// `described` has the rows that are on the page already, each with the title of its table.
-    fn write<'t>(&'t self, out: &mut String, described: &mut HashMap<&'t Row, &'t str>) {
+    fn write<'t>(&'t self, out: &mut String, described: &mut HashMap<&'t ReferenceRow, &'t str>) {
         self.write_heading(out);
         out.push_str("\n| key | value | default | |\n| --- | --- | --- | --- |\n");
         let shared = self
@@ -147,7 +147,7 @@ fn listed(words: &[impl AsRef<str>]) -> String {
     words.join(", ")
 }
 
-fn default(key: &Key) -> String {
+fn default(key: &KeyDefinition) -> String {
     match (key.required, key.default) {
         (true, _) => "*required*".to_owned(),
         (false, Some("{}") | None) => String::new(),
@@ -155,19 +155,19 @@ fn default(key: &Key) -> String {
     }
 }
 
-fn in_words(of: &Shape) -> String {
+fn in_words(of: &ValueShape) -> String {
     match of {
-        Shape::Scalar(what, ..) => (*what).to_owned(),
-        Shape::Words(words) => listed(words),
-        Shape::List(inner) => match &**inner {
-            Shape::Scalar(_, several, _) => format!("a list of {several}"),
+        ValueShape::Scalar(what, ..) => (*what).to_owned(),
+        ValueShape::Words(words) => listed(words),
+        ValueShape::List(inner) => match &**inner {
+            ValueShape::Scalar(_, several, _) => format!("a list of {several}"),
             _ => "a list of maps".to_owned(),
         },
-        Shape::OneOrMore(inner) => format!("{}, or a list", in_words(inner)),
-        Shape::Pairs => "names and their values".to_owned(),
-        Shape::Section(..) => "a map".to_owned(),
-        Shape::Either(value, _) => format!("{}, or a map", in_words(value)),
-        Shape::Listeners => "a list of maps".to_owned(),
+        ValueShape::OneOrMore(inner) => format!("{}, or a list", in_words(inner)),
+        ValueShape::Pairs => "names and their values".to_owned(),
+        ValueShape::Section(..) => "a map".to_owned(),
+        ValueShape::Either(value, _) => format!("{}, or a map", in_words(value)),
+        ValueShape::Listeners => "a list of maps".to_owned(),
     }
 }
 

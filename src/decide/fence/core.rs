@@ -6,12 +6,12 @@
 
 use smallvec::SmallVec;
 
-use super::{Claim, Door};
+use super::{Claim, FastPath};
 use crate::base::{Moment, Token};
 
 /// The result of comparing a claim with the highest token seen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Comparison {
+pub enum ClaimComparison {
     /// Lower than the highest token seen.
     Stale {
         /// The highest token seen.
@@ -29,14 +29,14 @@ pub enum Comparison {
 
 /// What a fence is doing.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Step {
+pub enum FenceStep {
     /// The highest token seen is durable and open, or none was seen yet.
     Open,
     /// A raise or a reset waits for older flights, for the end of doubts, or for the end of the wait after a
     /// crash.
     Draining,
     /// The ledger was asked to make this mark durable.
-    Committing(Persist),
+    Committing(PersistRequest),
     /// The ledger has failed to make the mark durable.
     Unstored {
         /// When the ledger is asked again.
@@ -44,9 +44,9 @@ pub enum Step {
     },
 }
 
-/// A mark for the ledger to make durable. [`Core::durable`] takes the ledger's answer.
+/// A mark for the ledger to make durable. [`FenceCore::durable`] takes the ledger's answer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Persist {
+pub struct PersistRequest {
     /// The new mark.
     pub token: Token,
     /// Whether an operator set it. Only then the mark may become lower.
@@ -56,32 +56,32 @@ pub struct Persist {
 /// What the caller has to do after a transition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[must_use]
-pub struct Effects {
+pub struct FenceEffects {
     /// Give this to the ledger.
-    pub persist: Option<Persist>,
+    pub persist: Option<PersistRequest>,
     /// Wake all requests that are registered with this fence: its state has changed.
     pub wake: bool,
-    /// Call [`Core::advance`] again at this moment.
+    /// Call [`FenceCore::advance`] again at this moment.
     pub timer: Option<Moment>,
 }
 
-impl Effects {
-    fn timer(at: Moment) -> Effects {
-        Effects {
+impl FenceEffects {
+    fn timer(at: Moment) -> FenceEffects {
+        FenceEffects {
             timer: Some(at),
-            ..Effects::default()
+            ..FenceEffects::default()
         }
     }
 }
 
-/// The state of one fence that its [`Door`] does not hold.
+/// The state of one fence that its [`FastPath`] does not hold.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Core {
+pub struct FenceCore {
     /// The highest token that is known to be durable.
     mark: Option<Token>,
     /// The highest token seen. Never lower than the mark.
     highest: Option<Token>,
-    step: Step,
+    step: FenceStep,
     /// An operator's reset that is not durable yet.
     reset: Option<Token>,
     /// When each flight in doubt counts as settled, the earliest first.
@@ -89,26 +89,26 @@ pub struct Core {
 }
 
 /// How long the fence waits after the ledger has failed, before it asks the ledger again.
-const STORE_RETRY_NS: u64 = 500_000_000;
+const LEDGER_RETRY_NS: u64 = 500_000_000;
 
-impl Core {
+impl FenceCore {
     /// The core of a fence that has an open door and no flight in doubt.
     #[must_use]
-    pub fn at_rest(door: &Door) -> Core {
-        let mark = door.mark();
-        Core {
+    pub fn at_rest(fast_path: &FastPath) -> FenceCore {
+        let mark = fast_path.mark();
+        FenceCore {
             mark,
             highest: mark,
-            step: Step::Open,
+            step: FenceStep::Open,
             reset: None,
             doubts: SmallVec::new(),
         }
     }
 
-    /// Whether [`Core::at_rest`] would give the same core, so that this one can be dropped.
+    /// Whether [`FenceCore::at_rest`] would give the same core, so that this one can be dropped.
     #[must_use]
     pub fn is_at_rest(&self) -> bool {
-        self.step == Step::Open && self.doubts.is_empty()
+        self.step == FenceStep::Open && self.doubts.is_empty()
     }
 
     /// The highest token seen.
@@ -125,7 +125,7 @@ impl Core {
 
     /// What the fence is doing.
     #[must_use]
-    pub fn step(&self) -> Step {
+    pub fn step(&self) -> FenceStep {
         self.step
     }
 
@@ -137,18 +137,20 @@ impl Core {
 
     /// Compares a claim with the highest token seen. Changes nothing (S1, S3, S15).
     #[must_use]
-    pub fn compare(&self, claim: Claim) -> Comparison {
+    pub fn compare(&self, claim: Claim) -> ClaimComparison {
         let fits = match self.step {
-            Step::Open => Comparison::Equal,
-            Step::Draining | Step::Committing(_) | Step::Unstored { .. } => Comparison::Pending,
+            FenceStep::Open => ClaimComparison::Equal,
+            FenceStep::Draining | FenceStep::Committing(_) | FenceStep::Unstored { .. } => {
+                ClaimComparison::Pending
+            }
         };
         match (claim, self.base()) {
-            (Claim::Token(token), Some(highest)) if token < highest => Comparison::Stale { highest },
+            (Claim::Token(token), Some(highest)) if token < highest => ClaimComparison::Stale { highest },
             // Higher tokens are compared again when the reset is durable.
-            (Claim::Token(_), _) if self.reset.is_some() => Comparison::Pending,
+            (Claim::Token(_), _) if self.reset.is_some() => ClaimComparison::Pending,
             (Claim::Token(token), Some(highest)) if token == highest => fits,
-            (Claim::Token(_), _) => Comparison::Raise,
-            (Claim::Without { until_fenced: true }, Some(_)) => Comparison::Missing,
+            (Claim::Token(_), _) => ClaimComparison::Raise,
+            (Claim::Without { until_fenced: true }, Some(_)) => ClaimComparison::Missing,
             (Claim::Without { .. }, _) => fits,
         }
     }
@@ -171,101 +173,121 @@ impl Core {
         self.reset.or(self.highest)
     }
 
-    /// Starts a raise to a token that compares as [`Comparison::Raise`], or adds it to the raise that is
+    /// Starts a raise to a token that compares as [`ClaimComparison::Raise`], or adds it to the raise that is
     /// under way. From here on lower tokens are refused.
-    pub fn raise(&mut self, door: &Door, token: Token, now: Moment, hold: Moment) -> Effects {
+    pub fn raise(
+        &mut self,
+        fast_path: &FastPath,
+        token: Token,
+        now: Moment,
+        not_before: Moment,
+    ) -> FenceEffects {
         assert!(
             self.highest.is_none_or(|highest| token > highest),
             "F2: a raise goes up"
         );
         self.highest = Some(token);
-        self.shut(door, now, hold)
+        self.shut(fast_path, now, not_before)
     }
 
     /// Starts a reset: an operator sets the mark to `token`, which may be lower. It waits for all flights,
     /// whatever their tokens are.
-    pub fn reset(&mut self, door: &Door, token: Token, now: Moment, hold: Moment) -> Effects {
+    pub fn reset(
+        &mut self,
+        fast_path: &FastPath,
+        token: Token,
+        now: Moment,
+        not_before: Moment,
+    ) -> FenceEffects {
         self.reset = Some(token);
-        self.shut(door, now, hold)
+        self.shut(fast_path, now, not_before)
     }
 
-    fn shut(&mut self, door: &Door, now: Moment, hold: Moment) -> Effects {
-        door.shut();
-        if self.step == Step::Open {
-            self.step = Step::Draining;
+    fn shut(&mut self, fast_path: &FastPath, now: Moment, not_before: Moment) -> FenceEffects {
+        fast_path.shut();
+        if self.step == FenceStep::Open {
+            self.step = FenceStep::Draining;
         }
         // Flights that have not committed are cut now, so they must wake.
-        Effects {
+        FenceEffects {
             wake: true,
-            ..self.advance(door, now, hold)
+            ..self.advance(fast_path, now, not_before)
         }
     }
 
     /// Continues a raise or a reset as far as possible. To be called when a flight has settled or a timer has
     /// run out.
-    pub fn advance(&mut self, door: &Door, now: Moment, hold: Moment) -> Effects {
+    pub fn advance(&mut self, fast_path: &FastPath, now: Moment, not_before: Moment) -> FenceEffects {
         // The earliest doubts stand first, so this stays cheap when a lost connection leaves thousands of
         // them.
         let ended = self.doubts.partition_point(|until| *until <= now);
         self.doubts.drain(..ended);
         let effects = match self.step {
-            Step::Open | Step::Committing(_) => Effects::default(),
-            Step::Unstored { retry_at } if now < retry_at => Effects::timer(retry_at),
-            Step::Draining | Step::Unstored { .. } => self.commit_if_drained(door, now, hold),
+            FenceStep::Open | FenceStep::Committing(_) => FenceEffects::default(),
+            FenceStep::Unstored { retry_at } if now < retry_at => FenceEffects::timer(retry_at),
+            FenceStep::Draining | FenceStep::Unstored { .. } => {
+                self.commit_if_drained(fast_path, now, not_before)
+            }
         };
-        self.check(door, now);
+        self.check(fast_path, now);
         effects
     }
 
-    fn commit_if_drained(&mut self, door: &Door, now: Moment, hold: Moment) -> Effects {
-        if door.committed() > 0 {
-            return Effects::default(); // the last of them calls `advance` again
+    fn commit_if_drained(&mut self, fast_path: &FastPath, now: Moment, not_before: Moment) -> FenceEffects {
+        if fast_path.committed() > 0 {
+            return FenceEffects::default(); // the last of them calls `advance` again
         }
-        let wait_until = self.doubts.last().copied().unwrap_or_default().max(hold);
+        let wait_until = self.doubts.last().copied().unwrap_or_default().max(not_before);
         if now < wait_until {
-            return Effects::timer(wait_until);
+            return FenceEffects::timer(wait_until);
         }
-        let persist = Persist {
+        let persist = PersistRequest {
             token: self.base().expect("a fence drains only for a raise or a reset"),
             reset: self.reset.is_some(),
         };
-        self.step = Step::Committing(persist);
-        Effects {
+        self.step = FenceStep::Committing(persist);
+        FenceEffects {
             persist: Some(persist),
-            ..Effects::default()
+            ..FenceEffects::default()
         }
     }
 
     /// Takes the ledger's answer. `stored` is false if the mark may not be durable; then the ledger is asked
     /// again.
-    pub fn durable(&mut self, door: &Door, stored: bool, now: Moment, hold: Moment) -> Effects {
-        let Step::Committing(Persist { token, .. }) = self.step else {
+    pub fn durable(
+        &mut self,
+        fast_path: &FastPath,
+        stored: bool,
+        now: Moment,
+        not_before: Moment,
+    ) -> FenceEffects {
+        let FenceStep::Committing(PersistRequest { token, .. }) = self.step else {
             unreachable!("the ledger answers once for each time it was asked")
         };
         if !stored {
-            let retry_at = Moment(now.0.saturating_add(STORE_RETRY_NS));
-            self.step = Step::Unstored { retry_at };
-            self.check(door, now);
-            return Effects {
+            let retry_at = Moment(now.0.saturating_add(LEDGER_RETRY_NS));
+            self.step = FenceStep::Unstored { retry_at };
+            self.check(fast_path, now);
+            return FenceEffects {
                 wake: true,
                 timer: Some(retry_at),
                 persist: None,
             };
         }
-        self.conclude(door, Some(token), true, now, hold)
+        self.conclude(fast_path, Some(token), true, now, not_before)
     }
 
     /// Takes the answer of a ledger that has ended the change. If other gates share the ledger, its mark can be
     /// another one, and this gate may have left the resource.
     pub fn conclude(
         &mut self,
-        door: &Door,
+        fast_path: &FastPath,
         mark: Option<Token>,
         is_joined: bool,
         now: Moment,
-        hold: Moment,
-    ) -> Effects {
-        let Step::Committing(Persist { token, reset }) = self.step else {
+        not_before: Moment,
+    ) -> FenceEffects {
+        let FenceStep::Committing(PersistRequest { token, reset }) = self.step else {
             unreachable!("the ledger answers once for each time it was asked")
         };
         self.mark = mark;
@@ -276,23 +298,23 @@ impl Core {
             self.highest = self.highest.filter(|highest| *highest > token).max(mark);
         }
         if self.reset.is_none() && self.highest == self.mark {
-            self.step = Step::Open;
-            door.open(mark, is_joined);
+            self.step = FenceStep::Open;
+            fast_path.open(mark, is_joined);
         } else {
             // A higher token or a reset came while the ledger stored this mark. It follows at once, and
             // requests that waited for this mark are refused.
-            self.step = Step::Draining;
+            self.step = FenceStep::Draining;
         }
-        Effects {
+        FenceEffects {
             wake: true,
-            ..self.advance(door, now, hold)
+            ..self.advance(fast_path, now, not_before)
         }
     }
 
     /// Whether the gate has to join the resource before anything else can happen here.
     #[must_use]
-    pub fn is_away(&self, door: &Door) -> bool {
-        self.step == Step::Open && door.is_away()
+    pub fn is_unjoined(&self, fast_path: &FastPath) -> bool {
+        self.step == FenceStep::Open && fast_path.is_unjoined()
     }
 
     /// Whether a reset is under way.
@@ -302,55 +324,71 @@ impl Core {
     }
 
     /// Takes the mark that a join has found, for a fence that is away.
-    pub fn learn(&mut self, door: &Door, mark: Option<Token>, is_joined: bool) {
-        assert!(self.is_away(door), "only a fence that is away joins");
+    pub fn learn(&mut self, fast_path: &FastPath, mark: Option<Token>, is_joined: bool) {
+        assert!(self.is_unjoined(fast_path), "only a fence that is away joins");
         (self.mark, self.highest) = (mark, mark);
-        door.shut();
-        door.open(mark, is_joined);
+        fast_path.shut();
+        fast_path.open(mark, is_joined);
     }
 
     /// There is proof that a flight has settled which was in doubt until `until`.
-    pub fn prove(&mut self, door: &Door, until: Moment, now: Moment, hold: Moment) -> Effects {
+    pub fn prove(
+        &mut self,
+        fast_path: &FastPath,
+        until: Moment,
+        now: Moment,
+        not_before: Moment,
+    ) -> FenceEffects {
         if let Some(at) = self.doubts.iter().rposition(|other| *other == until) {
             self.doubts.remove(at);
         }
-        self.advance(door, now, hold)
+        self.advance(fast_path, now, not_before)
     }
 
     /// Takes a committed flight whose answer is lost out of the door's count. It is in doubt until `until`
     /// (S6).
-    pub fn doubt(&mut self, door: &Door, until: Moment, now: Moment, hold: Moment) -> Effects {
+    pub fn doubt(
+        &mut self,
+        fast_path: &FastPath,
+        until: Moment,
+        now: Moment,
+        not_before: Moment,
+    ) -> FenceEffects {
         let at = self.doubts.partition_point(|other| *other <= until);
         self.doubts.insert(at, until);
-        let _last = door.settle(); // `advance` below looks at the count itself
-        let effects = self.advance(door, now, hold);
+        let _last = fast_path.settle(); // `advance` below looks at the count itself
+        let effects = self.advance(fast_path, now, not_before);
         // The doubt must be removed also if no raise waits for it.
-        Effects {
+        FenceEffects {
             timer: Some(effects.timer.map_or(until, |timer| timer.min(until))),
             ..effects
         }
     }
 
     /// Checks the invariants after each transition, in debug builds.
-    fn check(&self, door: &Door, now: Moment) {
+    fn check(&self, fast_path: &FastPath, now: Moment) {
         if !cfg!(debug_assertions) {
             return;
         }
         match self.step {
-            Step::Open => {
+            FenceStep::Open => {
                 assert!(
                     self.reset.is_none() && self.highest == self.mark,
                     "open at the durable mark: {self:?}"
                 );
                 assert!(
-                    !door.is_shut() && door.mark() == self.mark,
-                    "F1: the door shows the mark: {self:?} {door:?}"
+                    !fast_path.is_shut() && fast_path.mark() == self.mark,
+                    "F1: the door shows the mark: {self:?} {fast_path:?}"
                 );
             }
-            Step::Draining | Step::Unstored { .. } => assert!(door.is_shut(), "F3: {self:?} {door:?}"),
-            Step::Committing(_) => assert!(
-                door.is_shut() && door.committed() == 0 && self.doubts.iter().all(|until| *until <= now),
-                "F4: all older flights have settled before the mark is stored: {self:?} {door:?}"
+            FenceStep::Draining | FenceStep::Unstored { .. } => {
+                assert!(fast_path.is_shut(), "F3: {self:?} {fast_path:?}")
+            }
+            FenceStep::Committing(_) => assert!(
+                fast_path.is_shut()
+                    && fast_path.committed() == 0
+                    && self.doubts.iter().all(|until| *until <= now),
+                "F4: all older flights have settled before the mark is stored: {self:?} {fast_path:?}"
             ),
         }
         if self.reset.is_none() {

@@ -2,10 +2,10 @@
 //! raise.
 //!
 //! This is a pure state machine: time comes in as `now`, and what the caller has to do goes out as
-//! [`Effects`]. It does no I/O. The models in `tests/` explore these very functions.
+//! [`FenceEffects`]. It does no I/O. The models in `tests/` explore these very functions.
 //!
-//! The [`Door`] holds the open token and the number of committed flights, in three atomics. Nearly every
-//! request needs only the door. The [`Core`] holds the state of a raise, of a reset and of flights in doubt.
+//! The [`FastPath`] holds the open token and the number of committed flights, in three atomics. Nearly every
+//! request needs only the door. The [`FenceCore`] holds the state of a raise, of a reset and of flights in doubt.
 //! A core that has none of these can be dropped and made again from its door.
 //!
 //! The model, the tests and the debug checks use these names for the invariants:
@@ -18,33 +18,35 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
 
 mod core;
-mod door;
+mod fast_path;
 mod table;
 
-pub use self::core::{Comparison, Core, Effects, Persist, Step};
-pub use self::door::{Claim, Door, Generation};
-pub use self::table::{Entry, Held, Key, Table, TableBuilder, Usage};
+pub use self::core::{ClaimComparison, FenceCore, FenceEffects, FenceStep, PersistRequest};
+pub use self::fast_path::{Claim, FastPath, Generation};
+pub use self::table::{FenceEntry, FenceHandle, FenceTable, FenceTableBuilder, FenceUsage, ResourceKey};
 
 use crate::base::{Moment, Token};
+#[doc(hidden)]
+pub use crate::released::names::decide::fence::*;
 
 /// One fence that a request needs, with the request's claim.
 #[derive(Debug)]
-pub struct Party<'a> {
+pub struct LockedFence<'a> {
     /// The fence's core.
-    pub core: &'a mut Core,
+    pub core: &'a mut FenceCore,
     /// The fence's door.
-    pub door: &'a Door,
+    pub door: &'a FastPath,
     /// What the request presents.
     pub claim: Claim,
     /// The largest step by which the request may raise the fence; `None` for no limit.
     pub max_step: Option<u64>,
     /// What the caller has to do after [`arrive`].
-    pub effects: Effects,
+    pub effects: FenceEffects,
 }
 
 /// The result of [`arrive`]. `index` says which party it is about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Arrival {
+pub enum ArrivalDecision {
     /// The request may go on to its commit point.
     Admitted,
     /// The fence has seen a higher token. Nothing was raised.
@@ -84,109 +86,118 @@ pub enum Arrival {
 /// The caller must hold the locks of all these fences, taken in one fixed order. A request that waits arrives
 /// again, with the same claims, each time one of its fences has changed.
 ///
-/// `hold` is the end of the wait after a crash (S10), or [`Moment`] zero. If `may_wait` is false, a request
+/// `not_before` is the end of the wait after a crash (S10), or [`Moment`] zero. If `may_wait` is false, a request
 /// that would have to wait is refused before it raises anything (S7).
-pub fn arrive(parties: &mut [Party<'_>], may_wait: bool, now: Moment, hold: Moment) -> Arrival {
-    arrive_held(parties, may_wait, now, |_| hold)
-}
-
-/// [`arrive`] with a `hold` for each party.
-pub(crate) fn arrive_held(
-    parties: &mut [Party<'_>],
+pub fn arrive(
+    fences: &mut [LockedFence<'_>],
     may_wait: bool,
     now: Moment,
-    hold: impl Fn(usize) -> Moment,
-) -> Arrival {
+    not_before: Moment,
+) -> ArrivalDecision {
+    arrive_with_not_before(fences, may_wait, now, |_| not_before)
+}
+
+/// [`arrive`] with a `not_before` for each party.
+pub(crate) fn arrive_with_not_before(
+    fences: &mut [LockedFence<'_>],
+    may_wait: bool,
+    now: Moment,
+    not_before: impl Fn(usize) -> Moment,
+) -> ArrivalDecision {
     let mut waits = false;
     let mut raises = false;
     let mut unstored = false;
-    let mut leap = None;
-    for (index, party) in parties.iter().enumerate() {
+    let mut step_too_large = None;
+    for (index, party) in fences.iter().enumerate() {
         match party.core.compare(party.claim) {
-            Comparison::Stale { highest } => return Arrival::Stale { index, highest },
-            Comparison::Missing => return Arrival::Missing { index },
-            Comparison::Equal => {}
-            Comparison::Pending => {
+            ClaimComparison::Stale { highest } => return ArrivalDecision::Stale { index, highest },
+            ClaimComparison::Missing => return ArrivalDecision::Missing { index },
+            ClaimComparison::Equal => {}
+            ClaimComparison::Pending => {
                 waits = true;
-                unstored |= matches!(party.core.step(), Step::Unstored { .. });
+                unstored |= matches!(party.core.step(), FenceStep::Unstored { .. });
             }
-            Comparison::Raise => raises = true,
+            ClaimComparison::Raise => raises = true,
         }
         let highest = party.core.leaps(party.claim, party.max_step);
-        leap = leap.or(highest.map(|highest| Arrival::StepTooLarge { index, highest }));
+        step_too_large =
+            step_too_large.or(highest.map(|highest| ArrivalDecision::StepTooLarge { index, highest }));
     }
     // Only now, because a stale token at any fence is reported first.
-    if let Some(refused) = leap {
+    if let Some(refused) = step_too_large {
         return refused;
     }
     if !waits && !raises {
-        return Arrival::Admitted;
+        return ArrivalDecision::Admitted;
     }
     if !may_wait {
-        return Arrival::Overloaded;
+        return ArrivalDecision::Overloaded;
     }
-    for (index, party) in parties.iter_mut().enumerate() {
-        if let (Comparison::Raise, Claim::Token(token)) = (party.core.compare(party.claim), party.claim) {
-            party.effects = party.core.raise(party.door, token, now, hold(index));
+    for (index, party) in fences.iter_mut().enumerate() {
+        if let (ClaimComparison::Raise, Claim::Token(token)) = (party.core.compare(party.claim), party.claim)
+        {
+            party.effects = party.core.raise(party.door, token, now, not_before(index));
         }
     }
     if unstored {
-        Arrival::Unstored
+        ArrivalDecision::Unstored
     } else {
-        Arrival::Waits { raised: raises }
+        ArrivalDecision::Waits { raised: raises }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Arrival, Claim, Core, Door, Effects, Party, arrive};
+    use super::{ArrivalDecision, Claim, FastPath, FenceCore, FenceEffects, LockedFence, arrive};
     use crate::base::{Moment, Token};
 
     /// A fence at rest.
     struct Fence {
-        door: Door,
-        core: Core,
+        fast_path: FastPath,
+        core: FenceCore,
     }
 
     impl Fence {
         fn at(mark: Option<u128>) -> Fence {
-            let door = Door::new(mark.map(Token));
-            let core = Core::at_rest(&door);
-            Fence { door, core }
+            let fast_path = FastPath::new(mark.map(Token));
+            let core = FenceCore::at_rest(&fast_path);
+            Fence { fast_path, core }
         }
 
-        fn party(&mut self, token: u128, max_step: Option<u64>) -> Party<'_> {
-            Party {
+        fn party(&mut self, token: u128, max_step: Option<u64>) -> LockedFence<'_> {
+            LockedFence {
                 core: &mut self.core,
-                door: &self.door,
+                door: &self.fast_path,
                 claim: Claim::Token(Token(token)),
                 max_step,
-                effects: Effects::default(),
+                effects: FenceEffects::default(),
             }
         }
 
-        fn arrive(&mut self, token: u128, max_step: Option<u64>) -> Arrival {
+        fn arrive(&mut self, token: u128, max_step: Option<u64>) -> ArrivalDecision {
             arrive(&mut [self.party(token, max_step)], true, Moment(1), Moment(0))
         }
 
         fn reset(&mut self, token: u128) {
-            let _effects = self.core.reset(&self.door, Token(token), Moment(1), Moment(0));
+            let _effects = self
+                .core
+                .reset(&self.fast_path, Token(token), Moment(1), Moment(0));
         }
     }
 
-    fn too_large(index: usize, highest: u128) -> Arrival {
+    fn too_large(index: usize, highest: u128) -> ArrivalDecision {
         let highest = Token(highest);
-        Arrival::StepTooLarge { index, highest }
+        ArrivalDecision::StepTooLarge { index, highest }
     }
 
-    const RAISED: Arrival = Arrival::Waits { raised: true };
+    const RAISED: ArrivalDecision = ArrivalDecision::Waits { raised: true };
 
     #[test]
     fn a_leap_is_refused_and_raises_nothing() {
         let mut fence = Fence::at(Some(10));
         assert_eq!(fence.arrive(16, Some(5)), too_large(0, 10));
         assert_eq!(fence.core.highest(), Some(Token(10)));
-        assert!(!fence.door.is_shut());
+        assert!(!fence.fast_path.is_shut());
         assert_eq!(fence.arrive(15, Some(5)), RAISED);
         let far = u128::from(u64::MAX);
         assert_eq!(Fence::at(Some(0)).arrive(far, Some(u64::MAX)), RAISED);
@@ -209,7 +220,10 @@ mod tests {
         );
         assert_eq!(fence.arrive(20, Some(5)), RAISED);
         assert_eq!(fence.arrive(26, Some(5)), too_large(0, 20));
-        assert_eq!(fence.arrive(20, Some(5)), Arrival::Waits { raised: false });
+        assert_eq!(
+            fence.arrive(20, Some(5)),
+            ArrivalDecision::Waits { raised: false }
+        );
     }
 
     #[test]
@@ -217,27 +231,33 @@ mod tests {
         let mut fence = Fence::at(Some(100));
         fence.reset(10);
         assert_eq!(fence.arrive(100, Some(5)), too_large(0, 10));
-        assert_eq!(fence.arrive(12, Some(5)), Arrival::Waits { raised: false });
+        assert_eq!(
+            fence.arrive(12, Some(5)),
+            ArrivalDecision::Waits { raised: false }
+        );
     }
 
     #[test]
     fn one_leap_of_two_fences_raises_neither_and_a_stale_token_is_told_first() {
         let (mut one, mut two) = (Fence::at(Some(10)), Fence::at(Some(10)));
         let mut ask = |first, second, may_wait| {
-            let mut parties = [one.party(first, None), two.party(second, Some(5))];
-            let arrival = arrive(&mut parties, may_wait, Moment(1), Moment(0));
-            let highest = parties.map(|party| party.core.highest());
+            let mut fences = [one.party(first, None), two.party(second, Some(5))];
+            let arrival = arrive(&mut fences, may_wait, Moment(1), Moment(0));
+            let highest = fences.map(|party| party.core.highest());
             (arrival, highest)
         };
         let unmoved = [Some(Token(10)); 2];
         assert_eq!(ask(11, 16, true), (too_large(1, 10), unmoved));
         assert_eq!(ask(11, 16, false), (too_large(1, 10), unmoved));
-        let stale = Arrival::Stale {
+        let stale = ArrivalDecision::Stale {
             index: 0,
             highest: Token(10),
         };
         assert_eq!(ask(9, 16, true), (stale, unmoved));
         let (index, highest) = (1, Token(10));
-        assert_eq!(ask(11, 9, true), (Arrival::Stale { index, highest }, unmoved));
+        assert_eq!(
+            ask(11, 9, true),
+            (ArrivalDecision::Stale { index, highest }, unmoved)
+        );
     }
 }

@@ -7,22 +7,22 @@
 //! store can let another instance in.
 //!
 //! The store may end a lease early, and its holder learns that only at its next renewal. So the next owner
-//! doesn't trust the end of a lease: it waits for the whole of it again, on its own clock ([`Overlap`]).
+//! doesn't trust the end of a lease: it waits for the whole of it again, on its own clock ([`OwnerOverlap`]).
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
 
-mod kill_time;
+mod kill_deadline;
 mod outcome;
 mod overlap;
 
 use std::time::Duration;
 
-pub(crate) use self::kill_time::{GRACE, KillTime};
-pub use self::outcome::{Attempt, Revision, StoredMark, Verdict, judge};
-pub use self::overlap::Overlap;
-// The name that the first release had for it.
+pub(crate) use self::kill_deadline::{KILL_GRACE, KillDeadline};
+pub use self::outcome::{AttemptOutcome, MarkWriteAttempt, Revision, StoredMark, judge};
+pub use self::overlap::OwnerOverlap;
 use crate::base::Moment;
-pub use StoredMark as Held;
+#[doc(hidden)]
+pub use crate::released::names::decide::owner::*;
 
 /// Where all gates are active, the others retire a gate after so long without a sign of life.
 pub(crate) const ALIVE_TTL_MAX: Duration = Duration::from_secs(5);
@@ -51,14 +51,14 @@ pub fn margin(ttl: Duration) -> Duration {
 
 /// For how long this instance is sure to be the owner.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Validity {
+pub struct LeaseValidity {
     until: Moment,
-    lapsed: bool,
+    expired: bool,
 }
 
-/// A change of the [`Validity`], by a renewal or by the passing of time.
+/// A change of the [`LeaseValidity`], by a renewal or by the passing of time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Turn {
+pub enum ValidityChange {
     /// This instance is not sure any more that it is the owner: it must reset all connections to the backend.
     /// The lease may still live.
     Lapsed,
@@ -66,13 +66,13 @@ pub enum Turn {
     Regained,
 }
 
-impl Validity {
+impl LeaseValidity {
     /// The store has granted a lease of `ttl`, for a request that was sent at `sent_at`.
     #[must_use]
-    pub fn granted(sent_at: Moment, ttl: Duration) -> Validity {
-        Validity {
+    pub fn granted(sent_at: Moment, ttl: Duration) -> LeaseValidity {
+        LeaseValidity {
             until: valid_until(sent_at, ttl),
-            lapsed: false,
+            expired: false,
         }
     }
 
@@ -85,29 +85,29 @@ impl Validity {
     /// Whether the owner may send a fenced byte now.
     #[must_use]
     pub fn holds(&self, now: Moment) -> bool {
-        !self.lapsed && now < self.until
+        !self.expired && now < self.until
     }
 
     /// The store has renewed the lease for `ttl`, for a request that was sent at `sent_at`. A late answer to
     /// an older request never shortens the time.
     ///
-    /// Call [`Validity::look`] with the same `now` first, so that no lapse is missed.
+    /// Call [`LeaseValidity::check_expiry`] with the same `now` first, so that no lapse is missed.
     #[must_use]
-    pub fn renewed(&mut self, sent_at: Moment, ttl: Duration, now: Moment) -> Option<Turn> {
+    pub fn renewed(&mut self, sent_at: Moment, ttl: Duration, now: Moment) -> Option<ValidityChange> {
         self.until = self.until.max(valid_until(sent_at, ttl));
-        if self.lapsed && now < self.until {
-            self.lapsed = false;
-            return Some(Turn::Regained);
+        if self.expired && now < self.until {
+            self.expired = false;
+            return Some(ValidityChange::Regained);
         }
         None
     }
 
     /// Time has passed.
     #[must_use]
-    pub fn look(&mut self, now: Moment) -> Option<Turn> {
-        if !self.lapsed && now >= self.until {
-            self.lapsed = true;
-            return Some(Turn::Lapsed);
+    pub fn check_expiry(&mut self, now: Moment) -> Option<ValidityChange> {
+        if !self.expired && now >= self.until {
+            self.expired = true;
+            return Some(ValidityChange::Lapsed);
         }
         None
     }
@@ -115,7 +115,7 @@ impl Validity {
 
 /// The store's note about the latest run, which tells the next one how that run has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Marker {
+pub struct RunMarker {
     /// True if no write of an earlier run can still take effect: the latest run was stopped cleanly, or there
     /// was none.
     pub clean: bool,
@@ -123,10 +123,10 @@ pub struct Marker {
     pub settle_after: Duration,
 }
 
-impl Default for Marker {
+impl Default for RunMarker {
     /// The marker of a store that was never used.
-    fn default() -> Marker {
-        Marker {
+    fn default() -> RunMarker {
+        RunMarker {
             clean: true,
             settle_after: Duration::ZERO,
         }
@@ -135,36 +135,36 @@ impl Default for Marker {
 
 /// How an owner begins (S10).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct TakeOver {
+pub struct TakeOverPlan {
     /// How long the owner lets no raise through. The time counts from the answer to the transaction that made
     /// this instance the owner.
     pub hold: Duration,
     /// What that transaction writes, together with the owner's key.
-    pub marker: Marker,
+    pub marker: RunMarker,
 }
 
 /// How an instance with this `settle_after` takes over a store that holds the marker `found`, or none if the
 /// store is new.
 #[must_use]
-pub fn take_over(found: Option<Marker>, settle_after: Duration) -> TakeOver {
-    let hold = match found {
+pub fn take_over(found: Option<RunMarker>, settle_after: Duration) -> TakeOverPlan {
+    let recovery_wait = match found {
         Some(marker) if !marker.clean => marker.settle_after.max(settle_after),
         Some(_) | None => Duration::ZERO,
     };
-    TakeOver {
-        hold,
-        marker: Marker {
+    TakeOverPlan {
+        hold: recovery_wait,
+        marker: RunMarker {
             clean: false,
             // If this owner ends before its wait is over, the next one has to wait as long as this one.
-            settle_after: hold.max(settle_after),
+            settle_after: recovery_wait.max(settle_after),
         },
     }
 }
 
 /// What the owner writes once the wait after an unclean end is over.
 #[must_use]
-pub fn settled_in(settle_after: Duration) -> Marker {
-    Marker {
+pub fn settled_in(settle_after: Duration) -> RunMarker {
+    RunMarker {
         clean: false,
         settle_after,
     }
@@ -173,8 +173,8 @@ pub fn settled_in(settle_after: Duration) -> Marker {
 /// What the owner writes when it deletes its key. `settled` means that nothing is in flight or in doubt, and
 /// that no wait runs. Otherwise the marker stays as it is.
 #[must_use]
-pub fn at_the_end(settled: bool, settle_after: Duration) -> Option<Marker> {
-    settled.then_some(Marker {
+pub fn at_the_end(settled: bool, settle_after: Duration) -> Option<RunMarker> {
+    settled.then_some(RunMarker {
         clean: true,
         settle_after,
     })
@@ -184,7 +184,9 @@ pub fn at_the_end(settled: bool, settle_after: Duration) -> Option<Marker> {
 mod tests {
     use std::time::Duration;
 
-    use super::{Marker, Turn, Validity, at_the_end, margin, settled_in, take_over, valid_until};
+    use super::{
+        LeaseValidity, RunMarker, ValidityChange, at_the_end, margin, settled_in, take_over, valid_until,
+    };
     use crate::base::Moment;
 
     const TTL: Duration = Duration::from_secs(30);
@@ -193,8 +195,8 @@ mod tests {
         Moment(seconds * 1_000_000_000)
     }
 
-    fn marker(clean: bool, seconds: u64) -> Marker {
-        Marker {
+    fn marker(clean: bool, seconds: u64) -> RunMarker {
+        RunMarker {
             clean,
             settle_after: Duration::from_secs(seconds),
         }
@@ -208,25 +210,28 @@ mod tests {
     }
 
     #[test]
-    fn a_lapse_is_seen_once_and_ended_by_a_renewal_alone() {
-        let mut validity = Validity::granted(at(0), TTL);
+    fn an_expiry_is_seen_once_and_ended_by_a_renewal_alone() {
+        let mut validity = LeaseValidity::granted(at(0), TTL);
         assert!(validity.holds(at(28)));
-        assert_eq!(validity.look(at(28)), None);
+        assert_eq!(validity.check_expiry(at(28)), None);
         assert!(!validity.holds(at(29)), "also before anybody looked");
-        assert_eq!(validity.look(at(29)), Some(Turn::Lapsed));
-        assert_eq!(validity.look(at(40)), None);
+        assert_eq!(validity.check_expiry(at(29)), Some(ValidityChange::Lapsed));
+        assert_eq!(validity.check_expiry(at(40)), None);
         assert_eq!(validity.renewed(at(1), TTL, at(40)), None, "that one is over too");
         assert!(
             !validity.holds(at(29)),
             "a clock that is read late lets nothing through"
         );
-        assert_eq!(validity.renewed(at(41), TTL, at(42)), Some(Turn::Regained));
+        assert_eq!(
+            validity.renewed(at(41), TTL, at(42)),
+            Some(ValidityChange::Regained)
+        );
         assert!(validity.holds(at(42)));
     }
 
     #[test]
-    fn an_answer_to_an_older_question_shortens_nothing() {
-        let mut validity = Validity::granted(at(10), TTL);
+    fn a_response_to_an_older_request_shortens_nothing() {
+        let mut validity = LeaseValidity::granted(at(10), TTL);
         assert_eq!(validity.renewed(at(5), TTL, at(12)), None);
         assert_eq!(validity.until(), at(39));
     }
@@ -234,14 +239,14 @@ mod tests {
     #[test]
     fn the_larger_wait_counts_and_is_left_to_the_next() {
         let own = Duration::from_secs(5);
-        for (found, hold, left) in [
+        for (found, recovery_wait, left) in [
             (None, 0, 5),
             (Some(marker(true, 60)), 0, 5),
             (Some(marker(false, 60)), 60, 60),
             (Some(marker(false, 1)), 5, 5),
         ] {
             let begun = take_over(found, own);
-            assert_eq!(begun.hold, Duration::from_secs(hold), "{found:?}");
+            assert_eq!(begun.hold, Duration::from_secs(recovery_wait), "{found:?}");
             assert_eq!(begun.marker, marker(false, left), "{found:?}");
         }
         assert_eq!(settled_in(own), marker(false, 5));

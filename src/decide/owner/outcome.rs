@@ -13,7 +13,7 @@ pub struct Revision(pub i64);
 
 /// A mark that a transaction tried to write.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Attempt {
+pub struct MarkWriteAttempt {
     /// The token.
     pub token: Token,
     /// Whether this is a reset, which may lower the mark.
@@ -33,7 +33,7 @@ pub struct StoredMark {
 
 /// What the owner has to do after an attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Verdict {
+pub enum AttemptOutcome {
     /// Nothing: the store holds the mark, written at this revision.
     Done(Revision),
     /// Write the mark again, in a transaction that expects this revision.
@@ -45,50 +45,50 @@ pub enum Verdict {
 }
 
 /// Judges an attempt by what a linearizable read has found: `owner` is the revision at which the owner's key
-/// was made, and `held` is the mark. `tenure` is the revision at which this instance made that key.
+/// was made, and `stored` is the mark. `term` is the revision at which this instance made that key.
 #[must_use]
 pub fn judge(
-    tenure: Revision,
+    term: Revision,
     owner: Option<Revision>,
-    attempt: Attempt,
-    held: Option<StoredMark>,
-) -> Verdict {
-    if owner != Some(tenure) {
-        return Verdict::NotOwner;
+    attempt: MarkWriteAttempt,
+    stored: Option<StoredMark>,
+) -> AttemptOutcome {
+    if owner != Some(term) {
+        return AttemptOutcome::NotOwner;
     }
-    let revision = held.map_or(Revision(0), |held| held.revision);
+    let revision = stored.map_or(Revision(0), |stored| stored.revision);
     if revision == attempt.known {
         // The transaction has not taken effect. It still may, but then the next one is refused: both expect
         // this revision.
-        return Verdict::Again(revision);
+        return AttemptOutcome::Again(revision);
     }
-    let Some(held) = held else {
-        return Verdict::Foreign; // The mark is gone, and this owner has not deleted it.
+    let Some(stored) = stored else {
+        return AttemptOutcome::Foreign; // The mark is gone, and this owner has not deleted it.
     };
-    if held.revision < attempt.known {
-        return Verdict::Foreign; // This is an older copy of the store.
+    if stored.revision < attempt.known {
+        return AttemptOutcome::Foreign; // This is an older copy of the store.
     }
     if attempt.reset {
         // Either this reset has taken effect, or an earlier raise without an answer. Writing the reset again
         // makes it certain.
-        return Verdict::Again(revision);
+        return AttemptOutcome::Again(revision);
     }
-    match held.token.cmp(&attempt.token) {
-        std::cmp::Ordering::Less => Verdict::Again(revision),
-        std::cmp::Ordering::Equal => Verdict::Done(revision),
-        std::cmp::Ordering::Greater => Verdict::Foreign,
+    match stored.token.cmp(&attempt.token) {
+        std::cmp::Ordering::Less => AttemptOutcome::Again(revision),
+        std::cmp::Ordering::Equal => AttemptOutcome::Done(revision),
+        std::cmp::Ordering::Greater => AttemptOutcome::Foreign,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Attempt, Revision, StoredMark, Verdict, judge};
+    use super::{AttemptOutcome, MarkWriteAttempt, Revision, StoredMark, judge};
     use crate::base::Token;
 
-    const TENURE: Revision = Revision(7);
+    const TERM: Revision = Revision(7);
 
-    fn attempt(token: u128, known: i64) -> Attempt {
-        Attempt {
+    fn attempt(token: u128, known: i64) -> MarkWriteAttempt {
+        MarkWriteAttempt {
             token: Token(token),
             reset: false,
             known: Revision(known),
@@ -102,26 +102,30 @@ mod tests {
 
     #[test]
     fn a_raise_is_done_where_it_stands_and_tried_again_where_it_does_not() {
-        let judged = |held| judge(TENURE, Some(TENURE), attempt(5, 20), held);
-        assert_eq!(judged(held(4, 20)), Verdict::Again(Revision(20)));
-        assert_eq!(judged(held(5, 21)), Verdict::Done(Revision(21)));
-        assert_eq!(judged(held(4, 21)), Verdict::Again(Revision(21)));
-        assert_eq!(judged(held(6, 21)), Verdict::Foreign);
-        assert_eq!(judged(None), Verdict::Foreign);
-        assert_eq!(judged(held(4, 19)), Verdict::Foreign, "revisions only grow");
-        let first = judge(TENURE, Some(TENURE), attempt(5, 0), None);
-        assert_eq!(first, Verdict::Again(Revision(0)));
+        let judged = |stored| judge(TERM, Some(TERM), attempt(5, 20), stored);
+        assert_eq!(judged(held(4, 20)), AttemptOutcome::Again(Revision(20)));
+        assert_eq!(judged(held(5, 21)), AttemptOutcome::Done(Revision(21)));
+        assert_eq!(judged(held(4, 21)), AttemptOutcome::Again(Revision(21)));
+        assert_eq!(judged(held(6, 21)), AttemptOutcome::Foreign);
+        assert_eq!(judged(None), AttemptOutcome::Foreign);
+        assert_eq!(
+            judged(held(4, 19)),
+            AttemptOutcome::Foreign,
+            "revisions only grow"
+        );
+        let first = judge(TERM, Some(TERM), attempt(5, 0), None);
+        assert_eq!(first, AttemptOutcome::Again(Revision(0)));
     }
 
     #[test]
     fn a_reset_is_written_once_more_over_whatever_landed() {
-        let reset = Attempt {
+        let reset = MarkWriteAttempt {
             reset: true,
             ..attempt(5, 20)
         };
         for (found, revision) in [(4, 20), (9, 21), (5, 21)] {
-            let verdict = judge(TENURE, Some(TENURE), reset, held(found, revision));
-            assert_eq!(verdict, Verdict::Again(Revision(revision)));
+            let verdict = judge(TERM, Some(TERM), reset, held(found, revision));
+            assert_eq!(verdict, AttemptOutcome::Again(Revision(revision)));
         }
     }
 
@@ -129,8 +133,8 @@ mod tests {
     fn nothing_is_done_once_somebody_else_or_nobody_owns_the_store() {
         for owner in [None, Some(Revision(8))] {
             assert_eq!(
-                judge(TENURE, owner, attempt(5, 20), held(5, 21)),
-                Verdict::NotOwner
+                judge(TERM, owner, attempt(5, 20), held(5, 21)),
+                AttemptOutcome::NotOwner
             );
         }
     }

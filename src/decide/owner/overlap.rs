@@ -6,24 +6,24 @@
 
 use std::time::Duration;
 
-use super::Marker;
+use super::RunMarker;
 use crate::base::Moment;
 
 /// The time after a take-over in which an earlier owner may not know yet that it has lost the store. The
 /// wait for its last writes (S10) begins only after this time.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub struct Overlap {
+pub struct OwnerOverlap {
     until: Moment,
 }
 
-impl Overlap {
+impl OwnerOverlap {
     /// How long the overlap lasts for an instance that finds this marker, or none in a new store.
     ///
     /// `recorded` is the lease that stands in the marker. If a version has written the marker that records
     /// none, the larger of `observed`, the lease that this version was seen to hold, and `own` counts.
     #[must_use]
     pub fn length(
-        found: Option<Marker>,
+        found: Option<RunMarker>,
         recorded: Option<Duration>,
         observed: Duration,
         own: Duration,
@@ -36,8 +36,8 @@ impl Overlap {
 
     /// An overlap of this length, for a take-over whose answer came at `answered_at`.
     #[must_use]
-    pub fn since(answered_at: Moment, length: Duration) -> Overlap {
-        Overlap {
+    pub fn since(answered_at: Moment, length: Duration) -> OwnerOverlap {
+        OwnerOverlap {
             until: answered_at.plus(length),
         }
     }
@@ -60,7 +60,7 @@ impl Overlap {
 mod tests {
     use std::time::Duration;
 
-    use super::{Marker, Overlap};
+    use super::{OwnerOverlap, RunMarker};
     use crate::base::Moment;
 
     const fn seconds(seconds: u64) -> Duration {
@@ -71,7 +71,7 @@ mod tests {
     fn only_an_owner_that_has_not_said_that_it_stopped_is_waited_for() {
         let marker = |clean| {
             let settle_after = seconds(1);
-            Some(Marker { clean, settle_after })
+            Some(RunMarker { clean, settle_after })
         };
         for (found, recorded, observed, length) in [
             (None, None, 60, 0),
@@ -82,7 +82,7 @@ mod tests {
             (marker(false), None, 60, 60),
             (marker(false), None, 5, 30),
         ] {
-            let counted = Overlap::length(found, recorded.map(seconds), seconds(observed), seconds(30));
+            let counted = OwnerOverlap::length(found, recorded.map(seconds), seconds(observed), seconds(30));
             assert_eq!(counted, seconds(length), "{found:?} {recorded:?} {observed}");
         }
     }
@@ -90,7 +90,7 @@ mod tests {
     #[test]
     fn the_rest_of_an_overlap_is_left_to_the_next_owner() {
         let at = |time| Moment(0).plus(seconds(time));
-        let overlap = Overlap::since(at(100), seconds(60));
+        let overlap = OwnerOverlap::since(at(100), seconds(60));
         assert_eq!(overlap.to_record(seconds(5), at(110)), seconds(50));
         assert_eq!(overlap.to_record(seconds(5), at(158)), seconds(5));
         assert_eq!(overlap.left(at(158)), seconds(2));

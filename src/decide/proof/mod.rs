@@ -1,11 +1,11 @@
 //! Proof in place of waiting: a write can't take effect any more once the store has ended its session.
 //!
 //! A gate records each session before its first fenced write. After a lost answer or a crash, the session is
-//! a [`Case`]. The gates for the protocols end it at the store, and report a [`Finding`]. This module only keeps
+//! a [`OrphanedSession`]. The gates for the protocols end it at the store, and report a [`ProbeFinding`]. This module only keeps
 //! the findings, and says what they mean for a raise.
 
-mod case;
-mod sighting;
+mod orphan;
+mod probe_result;
 mod unclean_run;
 
 use std::fmt;
@@ -14,19 +14,21 @@ use std::sync::Arc;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::case::checker::Checker;
-pub(crate) use self::case::search::Upstreams;
-pub(crate) use self::case::{Case, CaseRegistry, Finding, NoProof, Wait};
-pub(crate) use self::sighting::{Agreement, Seen, Sighting, Stored, Update};
-pub(crate) use self::unclean_run::{Leftovers, Settled, UncleanRun};
+pub(crate) use self::orphan::client_prober::ClientProber;
+pub(crate) use self::orphan::search::ProofUpstreams;
+pub(crate) use self::orphan::{NoProofReason, OrphanRegistry, OrphanedSession, ProbeFinding, RaiseWait};
+pub(crate) use self::probe_result::{
+    LocalProbeState, ProbeResult, ProbeSync, ProbeSyncStep, StoredProbeResult,
+};
+pub(crate) use self::unclean_run::{SettledParts, UncleanRun, UncleanRunRecord};
 
 /// The record of a lost session names at most so many resources. A full list stands for all resources.
 pub(crate) const LOST_RESOURCES_MAX: usize = 1000;
 
 /// One connection from a gate to a store. The ledger and the connection each keep one, and share its texts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
-pub(crate) struct Session {
-    /// The [`Reach::upstream`] that it belongs to. Another gate, or a later run, may have another URL for that server.
+pub(crate) struct StoreSession {
+    /// The [`UpstreamReach::upstream`] that it belongs to. Another gate, or a later run, may have another URL for that server.
     pub(crate) upstream: Arc<str>,
     /// How the store knows the connection, in the words of the protocol's gate. `None` if it can't be found again.
     pub(crate) identity: Option<Arc<str>>,
@@ -36,14 +38,14 @@ pub(crate) struct Session {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct SessionRecord {
     #[serde(flatten)]
-    pub(crate) session: Session,
-    /// See [`Case::has_settled`]. Versions before 0.7.0 ignore it, and wait again.
+    pub(crate) session: StoreSession,
+    /// See [`OrphanedSession::has_settled`]. Versions before 0.7.0 ignore it, and wait again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) settled: bool,
 }
 
-impl From<Session> for SessionRecord {
-    fn from(session: Session) -> SessionRecord {
+impl From<StoreSession> for SessionRecord {
+    fn from(session: StoreSession) -> SessionRecord {
         let settled = false;
         SessionRecord { session, settled }
     }
@@ -51,7 +53,7 @@ impl From<Session> for SessionRecord {
 
 /// The resources that a run of a gate can write at one backend.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Reach {
+pub(crate) struct UpstreamReach {
     /// The backend's URL, without secrets.
     pub(crate) upstream: String,
     /// Patterns for at least the names that its rules can give.
@@ -63,23 +65,23 @@ pub(crate) struct Reach {
 /// Stands for a resource's name in a store. It is the same in each process, and nobody can find two names
 /// with one id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(crate) struct NameId(pub(crate) [u8; 16]);
+pub(crate) struct ResourceId(pub(crate) [u8; 16]);
 
-impl NameId {
-    pub(crate) fn of(name: &str) -> NameId {
+impl ResourceId {
+    pub(crate) fn of(name: &str) -> ResourceId {
         let mut id = [0; 16];
         id.copy_from_slice(&digest(&SHA256, name.as_bytes()).as_ref()[..16]);
-        NameId(id)
+        ResourceId(id)
     }
 
     /// Reads what `Display` has written.
-    pub(crate) fn parse(text: &str) -> Option<NameId> {
+    pub(crate) fn parse(text: &str) -> Option<ResourceId> {
         let number = u128::from_str_radix(text, 16).ok()?;
-        Some(NameId(number.to_be_bytes()))
+        Some(ResourceId(number.to_be_bytes()))
     }
 }
 
-impl fmt::Display for NameId {
+impl fmt::Display for ResourceId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", u128::from_be_bytes(self.0))
     }

@@ -4,54 +4,54 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{Case, CaseRegistry, NameId, Reach, SessionRecord, Wait};
+use super::{OrphanRegistry, OrphanedSession, RaiseWait, ResourceId, SessionRecord, UpstreamReach};
 use crate::decide::rules::NamePattern;
 
 /// What the store knows of such a run. The default knows nothing, so that every raise waits.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Leftovers {
+pub(crate) struct UncleanRunRecord {
     /// The resources that were in use. `None` means all.
-    pub(crate) used: Option<HashSet<NameId>>,
-    pub(crate) reaches: Vec<Reach>,
+    pub(crate) used: Option<HashSet<ResourceId>>,
+    pub(crate) reaches: Vec<UpstreamReach>,
     pub(crate) sessions: Vec<SessionRecord>,
     /// Whether the run could write only as `reaches` and `sessions` say. If not, a session can make the wait
     /// longer, but never shorter.
     pub(crate) is_complete: bool,
 }
 
-/// Which parts of [`Leftovers`] have settled.
+/// Which parts of [`UncleanRunRecord`] have settled.
 #[derive(Clone, Debug)]
-pub(crate) struct Settled {
+pub(crate) struct SettledParts {
     /// In the order of the sessions.
     sessions: Vec<bool>,
     /// The writes outside of these sessions.
     unrecorded: bool,
 }
 
-impl Settled {
+impl SettledParts {
     pub(crate) fn is_all(&self) -> bool {
         self.unrecorded && !self.sessions.contains(&false)
     }
 }
 
-impl Leftovers {
+impl UncleanRunRecord {
     /// False if that is no news.
-    pub(crate) fn note(&mut self, settled: &Settled) -> bool {
-        let mut is_news = settled.unrecorded && !std::mem::replace(&mut self.is_complete, true);
+    pub(crate) fn record(&mut self, settled: &SettledParts) -> bool {
+        let mut has_changed = settled.unrecorded && !std::mem::replace(&mut self.is_complete, true);
         for (record, settled) in self.sessions.iter_mut().zip(&settled.sessions) {
-            is_news |= std::mem::replace(&mut record.settled, *settled) != *settled;
+            has_changed |= std::mem::replace(&mut record.settled, *settled) != *settled;
         }
-        is_news
+        has_changed
     }
 }
 
 /// The wait for one run.
 #[derive(Debug)]
 pub(crate) struct UncleanRun {
-    used: Option<HashSet<NameId>>,
+    used: Option<HashSet<ResourceId>>,
     /// Each with its patterns. `None` is one that can't be read, and fits every name.
-    reaches: Vec<(Reach, Vec<Option<NamePattern>>)>,
-    cases: Vec<Arc<Case>>,
+    reaches: Vec<(UpstreamReach, Vec<Option<NamePattern>>)>,
+    orphans: Vec<Arc<OrphanedSession>>,
     is_complete: bool,
     until: Instant,
 }
@@ -60,13 +60,13 @@ impl UncleanRun {
     /// Opens a case for each session. Without proof, the run's writes count as settled when `wait` has passed
     /// after `since`.
     pub(crate) fn new(
-        left: Leftovers,
+        left: UncleanRunRecord,
         since: Instant,
         wait: Duration,
         settle_after: Duration,
-        registry: &CaseRegistry,
+        registry: &OrphanRegistry,
     ) -> UncleanRun {
-        let with_patterns = |reach: Reach| {
+        let with_patterns = |reach: UpstreamReach| {
             let patterns = reach
                 .patterns
                 .iter()
@@ -85,7 +85,7 @@ impl UncleanRun {
         let unclean_run = UncleanRun {
             used: left.used,
             reaches: left.reaches.into_iter().map(with_patterns).collect(),
-            cases: left.sessions.into_iter().map(open).collect(),
+            orphans: left.sessions.into_iter().map(open).collect(),
             is_complete: left.is_complete,
             until,
         };
@@ -99,41 +99,48 @@ impl UncleanRun {
     }
 
     /// How long a raise of this resource has to wait. Without a name, the longest wait of all.
-    pub(crate) fn wait(&self, name: Option<&str>, registry: &CaseRegistry, now: Instant) -> Wait {
-        let is_used =
-            |used: &HashSet<NameId>| name.map_or(!used.is_empty(), |name| used.contains(&NameId::of(name)));
+    pub(crate) fn wait(&self, name: Option<&str>, registry: &OrphanRegistry, now: Instant) -> RaiseWait {
+        let is_used = |used: &HashSet<ResourceId>| {
+            name.map_or(!used.is_empty(), |name| used.contains(&ResourceId::of(name)))
+        };
         if !self.used.as_ref().is_none_or(is_used) {
-            return Wait::Over;
+            return RaiseWait::Over;
         }
-        self.cases_of(name)
-            .map(|case| case.wait(registry, now))
-            .fold(self.wait_for_unrecorded(name, now), Wait::max)
+        self.orphans_of(name)
+            .map(|orphan| orphan.wait(registry, now))
+            .fold(self.wait_for_unrecorded(name, now), RaiseWait::max)
     }
 
-    pub(crate) fn settled(&self, now: Instant) -> Settled {
-        Settled {
-            sessions: self.cases.iter().map(|case| case.has_settled(now)).collect(),
-            unrecorded: self.wait_for_unrecorded(None, now) == Wait::Over,
+    pub(crate) fn settled(&self, now: Instant) -> SettledParts {
+        SettledParts {
+            sessions: self
+                .orphans
+                .iter()
+                .map(|orphan| orphan.has_settled(now))
+                .collect(),
+            unrecorded: self.wait_for_unrecorded(None, now) == RaiseWait::Over,
         }
     }
 
     /// The wait for writes outside of the recorded sessions.
-    fn wait_for_unrecorded(&self, name: Option<&str>, now: Instant) -> Wait {
-        let reaches: Vec<&Reach> = self.reaches_of(name).collect();
+    fn wait_for_unrecorded(&self, name: Option<&str>, now: Instant) -> RaiseWait {
+        let reaches: Vec<&UpstreamReach> = self.reaches_of(name).collect();
         match self.is_complete && !reaches.is_empty() && reaches.iter().all(|reach| reach.records_sessions) {
-            true => Wait::Over,
-            false => Wait::timed(self.until, now),
+            true => RaiseWait::Over,
+            false => RaiseWait::timed(self.until, now),
         }
     }
 
     /// What the sessions add to the reason for a wait, for people.
-    pub(crate) fn why(&self, name: Option<&str>, registry: &CaseRegistry, now: Instant) -> Option<String> {
-        let worst = self.cases_of(name).map(|case| (case.wait(registry, now), case));
-        let (wait, case) = worst.max_by_key(|(wait, _)| *wait)?;
-        (wait > Wait::Unchecked).then(|| case.why())
+    pub(crate) fn why(&self, name: Option<&str>, registry: &OrphanRegistry, now: Instant) -> Option<String> {
+        let worst = self
+            .orphans_of(name)
+            .map(|orphan| (orphan.wait(registry, now), orphan));
+        let (wait, orphan) = worst.max_by_key(|(wait, _)| *wait)?;
+        (wait > RaiseWait::Unchecked).then(|| orphan.why())
     }
 
-    fn reaches_of(&self, name: Option<&str>) -> impl Iterator<Item = &Reach> {
+    fn reaches_of(&self, name: Option<&str>) -> impl Iterator<Item = &UpstreamReach> {
         let fits = move |pattern: &Option<NamePattern>| {
             pattern
                 .as_ref()
@@ -148,14 +155,14 @@ impl UncleanRun {
     }
 
     /// All cases but those at upstreams that are known not to reach the resource.
-    fn cases_of(&self, name: Option<&str>) -> impl Iterator<Item = &Arc<Case>> {
-        let mut apart: HashSet<&str> = self.reaches.iter().map(|(reach, _)| &*reach.upstream).collect();
+    fn orphans_of(&self, name: Option<&str>) -> impl Iterator<Item = &Arc<OrphanedSession>> {
+        let mut unrelated: HashSet<&str> = self.reaches.iter().map(|(reach, _)| &*reach.upstream).collect();
         for reach in self.reaches_of(name) {
-            apart.remove(&*reach.upstream);
+            unrelated.remove(&*reach.upstream);
         }
-        self.cases
+        self.orphans
             .iter()
-            .filter(move |case| !apart.contains(&*case.session.upstream))
+            .filter(move |orphan| !unrelated.contains(&*orphan.session.upstream))
     }
 }
 
@@ -163,21 +170,23 @@ impl UncleanRun {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{CaseRegistry, Leftovers, NameId, Reach, SessionRecord, UncleanRun, Wait};
-    use crate::decide::proof::{Finding, Session};
+    use super::{
+        OrphanRegistry, RaiseWait, ResourceId, SessionRecord, UncleanRun, UncleanRunRecord, UpstreamReach,
+    };
+    use crate::decide::proof::{ProbeFinding, StoreSession};
 
     const MINUTE: Duration = Duration::from_secs(60);
 
-    fn left() -> Leftovers {
-        let reach = |upstream: &str, pattern: &str, records_sessions| Reach {
+    fn left() -> UncleanRunRecord {
+        let reach = |upstream: &str, pattern: &str, records_sessions| UpstreamReach {
             upstream: upstream.into(),
             patterns: vec![pattern.to_owned(), "both".to_owned()],
             records_sessions,
         };
-        Leftovers {
-            used: Some(["db/1", "files/1", "both"].map(NameId::of).into()),
+        UncleanRunRecord {
+            used: Some(["db/1", "files/1", "both"].map(ResourceId::of).into()),
             reaches: vec![reach("db", "db/*", true), reach("files", "files/*", false)],
-            sessions: vec![SessionRecord::from(Session {
+            sessions: vec![SessionRecord::from(StoreSession {
                 upstream: "db".into(),
                 identity: Some("7".into()),
             })],
@@ -187,33 +196,39 @@ mod tests {
 
     #[test]
     fn proof_ends_the_wait_only_where_every_upstream_has_given_it() {
-        let (registry, now) = (CaseRegistry::default(), Instant::now());
+        let (registry, now) = (OrphanRegistry::default(), Instant::now());
         let unclean_run = UncleanRun::new(left(), now, MINUTE, MINUTE, &registry);
         let waits =
             || ["db/1", "db/2", "files/1", "both"].map(|name| unclean_run.wait(Some(name), &registry, now));
-        let timed = Wait::Until(now + MINUTE);
-        assert_eq!(waits(), [timed, Wait::Over, timed, timed]);
-        registry.unresolved()[0].note(Finding::Alive, now);
-        assert_eq!(waits(), [Wait::Proof, Wait::Over, timed, Wait::Proof]);
-        registry.unresolved()[0].note(Finding::Gone, now);
-        assert_eq!(waits(), [Wait::Over, Wait::Over, timed, timed]);
+        let timed = RaiseWait::Until(now + MINUTE);
+        assert_eq!(waits(), [timed, RaiseWait::Over, timed, timed]);
+        registry.unresolved()[0].record(ProbeFinding::Alive, now);
+        assert_eq!(
+            waits(),
+            [RaiseWait::Proof, RaiseWait::Over, timed, RaiseWait::Proof]
+        );
+        registry.unresolved()[0].record(ProbeFinding::Gone, now);
+        assert_eq!(waits(), [RaiseWait::Over, RaiseWait::Over, timed, timed]);
     }
 
     #[test]
     fn an_incomplete_record_makes_a_wait_longer_but_never_shorter() {
-        let (registry, now) = (CaseRegistry::default(), Instant::now());
-        let left = Leftovers {
+        let (registry, now) = (OrphanRegistry::default(), Instant::now());
+        let left = UncleanRunRecord {
             is_complete: false,
             ..left()
         };
         let unclean_run = UncleanRun::new(left, now, MINUTE, MINUTE, &registry);
         let after = |minutes| unclean_run.wait(Some("db/1"), &registry, now + minutes * MINUTE);
-        assert_eq!(after(2), Wait::Unchecked);
-        registry.unresolved()[0].note(Finding::Alive, now);
-        assert_eq!(after(2), Wait::Proof);
-        registry.unresolved()[0].note(Finding::Unprovable("no answer".into()), now + 2 * MINUTE);
-        assert_eq!(after(2), Wait::Until(now + 3 * MINUTE));
-        registry.unresolved()[0].note(Finding::Gone, now);
-        assert_eq!([after(0), after(1)], [Wait::Until(now + MINUTE), Wait::Over]);
+        assert_eq!(after(2), RaiseWait::Unchecked);
+        registry.unresolved()[0].record(ProbeFinding::Alive, now);
+        assert_eq!(after(2), RaiseWait::Proof);
+        registry.unresolved()[0].record(ProbeFinding::Unprovable("no answer".into()), now + 2 * MINUTE);
+        assert_eq!(after(2), RaiseWait::Until(now + 3 * MINUTE));
+        registry.unresolved()[0].record(ProbeFinding::Gone, now);
+        assert_eq!(
+            [after(0), after(1)],
+            [RaiseWait::Until(now + MINUTE), RaiseWait::Over]
+        );
     }
 }

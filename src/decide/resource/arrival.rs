@@ -2,12 +2,14 @@
 
 use smallvec::SmallVec;
 
-use super::Transition;
-use super::effect::{JoinRequest, Notification, ResourceEffect};
+use super::ResourceTransition;
+use super::effect::{JoinRequest, ResourceEffect, ResourceNotification};
 use super::event::ResourceContext;
 use crate::base::Moment;
-use crate::decide::crew::Purpose;
-use crate::decide::fence::{self, Arrival, Claim, Comparison, Effects, Party, Step};
+use crate::decide::fence::{
+    self, ArrivalDecision, Claim, ClaimComparison, FenceEffects, FenceStep, LockedFence,
+};
+use crate::decide::membership::JoinPurpose;
 
 /// What the machine knows of a request. The shell keeps it from one arrival to the next.
 #[derive(Clone, Copy, Hash, Debug)]
@@ -35,9 +37,9 @@ impl ArrivingRequest {
 
 /// One resource that a request needs.
 pub(crate) struct ArrivalPart<'a, O, C> {
-    pub(crate) transition: Transition<'a, O, C>,
+    pub(crate) transition: ResourceTransition<'a, O, C>,
     /// What the request presents. It has no offer.
-    pub(crate) purpose: Purpose,
+    pub(crate) purpose: JoinPurpose,
     /// A lock service has to confirm the token before it can count as a new holder's.
     pub(crate) is_unconfirmed: bool,
 }
@@ -46,9 +48,9 @@ pub(crate) struct ArrivalPart<'a, O, C> {
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum ArrivalOutcome {
     /// The request was compared with the marks or the floors of its resources.
-    Compared(Arrival),
+    Compared(ArrivalDecision),
     /// A fence is away. The request waits for joins, or a cached mark or a failed join refuses it.
-    Away(Arrival),
+    Unjoined(ArrivalDecision),
     /// Ask the lock services about these parts, and arrive again. Nothing has changed.
     Unconfirmed(Vec<usize>),
 }
@@ -56,10 +58,10 @@ pub(crate) enum ArrivalOutcome {
 impl ArrivalOutcome {
     /// Whether the shell has to register the request at each of its fences, so that it arrives again.
     pub(crate) fn has_to_wait(&self) -> bool {
-        use ArrivalOutcome::{Away, Compared};
+        use ArrivalOutcome::{Compared, Unjoined};
         matches!(
             self,
-            Compared(Arrival::Waits { .. }) | Away(Arrival::Waits { .. })
+            Compared(ArrivalDecision::Waits { .. }) | Unjoined(ArrivalDecision::Waits { .. })
         )
     }
 
@@ -67,7 +69,9 @@ impl ArrivalOutcome {
     pub(crate) fn has_accepted_tokens(&self) -> bool {
         matches!(
             self,
-            ArrivalOutcome::Compared(Arrival::Admitted | Arrival::Waits { .. } | Arrival::Unstored)
+            ArrivalOutcome::Compared(
+                ArrivalDecision::Admitted | ArrivalDecision::Waits { .. } | ArrivalDecision::Unstored
+            )
         )
     }
 }
@@ -85,7 +89,7 @@ pub(crate) fn arrive<O: Clone, C: ResourceContext>(
         part.transition.machine.format.get_or_insert(part.purpose.format);
     }
     if needs_join(parts) {
-        return ArrivalOutcome::Away(join_first(parts, request, origin, now));
+        return ArrivalOutcome::Unjoined(join_first(parts, request, origin, now));
     }
     let mut indexed = parts.iter().enumerate();
     if let Some(refusal) = indexed.find_map(|(index, part)| part.floor_refusal(index)) {
@@ -95,16 +99,16 @@ pub(crate) fn arrive<O: Clone, C: ResourceContext>(
     match (unconfirmed.is_empty(), request.may_wait) {
         (true, may_wait) => ArrivalOutcome::Compared(compare_and_raise(parts, may_wait, origin, now)),
         (false, true) => ArrivalOutcome::Unconfirmed(unconfirmed),
-        (false, false) => ArrivalOutcome::Compared(Arrival::Overloaded),
+        (false, false) => ArrivalOutcome::Compared(ArrivalDecision::Overloaded),
     }
 }
 
 /// A single gate knows all marks, and its raise records the use too. So it joins only for an admission.
 fn needs_join<O: Clone, C: ResourceContext>(parts: &[ArrivalPart<'_, O, C>]) -> bool {
-    let Some(away) = parts.iter().find(|part| part.transition.is_away()) else {
+    let Some(unjoined) = parts.iter().find(|part| part.transition.is_unjoined()) else {
         return false;
     };
-    away.transition.context.is_shared() || parts.iter().all(ArrivalPart::fits_the_mark)
+    unjoined.transition.context.is_shared() || parts.iter().all(ArrivalPart::fits_the_mark)
 }
 
 /// Joins the resources that are away, unless a cached mark refuses the request.
@@ -113,35 +117,35 @@ fn join_first<O: Clone, C: ResourceContext>(
     request: &mut ArrivingRequest,
     origin: impl Fn(usize) -> O,
     now: Moment,
-) -> Arrival {
+) -> ArrivalDecision {
     let has_waited = request.has_waited_for_join();
     let came_at = *request.came_at.get_or_insert(now);
     for (index, part) in parts.iter_mut().enumerate() {
         let cached_mark = part.transition.machine.cached_mark;
         if let Some(refusal) = cached_mark.and_then(|mark| mark.refusal(&part.purpose, index, came_at)) {
-            part.transition.notify(Notification::Refused);
+            part.transition.notify(ResourceNotification::Refused);
             return refusal;
         }
     }
     // A request with several resources raises all of them or none, and one join can't promise that.
-    let may_offer = request.may_wait && matches!(parts, [only] if !only.is_unconfirmed);
-    let mut arrival = Arrival::Waits { raised: false };
+    let may_propose = request.may_wait && matches!(parts, [only] if !only.is_unconfirmed);
+    let mut arrival = ArrivalDecision::Waits { raised: false };
     for (index, part) in parts.iter_mut().enumerate() {
         let transition = &mut part.transition;
-        if has_waited && transition.is_away() && transition.machine.has_join_failed() {
+        if has_waited && transition.is_unjoined() && transition.machine.has_join_failed() {
             // The ledger could not store the use.
-            arrival = Arrival::Unstored;
+            arrival = ArrivalDecision::Unstored;
         } else if transition.can_start_join() {
-            let offer = may_offer
-                .then(|| transition.offer_of(&part.purpose, now))
+            let proposal = may_propose
+                .then(|| transition.proposed_token_of(&part.purpose, now))
                 .flatten();
             transition.start_join(JoinRequest {
-                purpose: Purpose {
-                    offer,
+                purpose: JoinPurpose {
+                    proposed_token: proposal,
                     ..part.purpose
                 },
                 is_operator: request.is_operator,
-                offered_by: offer.map(|_| origin(index)),
+                proposed_by: proposal.map(|_| origin(index)),
             });
         }
     }
@@ -155,13 +159,13 @@ fn parts_to_confirm<O, C>(parts: &[ArrivalPart<'_, O, C>]) -> Vec<usize> {
         return unconfirmed;
     }
     for (index, part) in parts.iter().enumerate() {
-        let Purpose { claim, max_step, .. } = part.purpose;
+        let JoinPurpose { claim, max_step, .. } = part.purpose;
         let core = &part.transition.machine.core;
         let is_new_holder = match core.compare(claim) {
-            Comparison::Stale { .. } | Comparison::Missing => return Vec::new(),
-            Comparison::Raise if core.leaps(claim, max_step).is_some() => return Vec::new(),
-            Comparison::Raise => true,
-            Comparison::Equal | Comparison::Pending => part.transition.door.is_vacant(),
+            ClaimComparison::Stale { .. } | ClaimComparison::Missing => return Vec::new(),
+            ClaimComparison::Raise if core.leaps(claim, max_step).is_some() => return Vec::new(),
+            ClaimComparison::Raise => true,
+            ClaimComparison::Equal | ClaimComparison::Pending => part.transition.fast_path.is_vacant(),
         };
         if is_new_holder && part.has_token() && part.is_unconfirmed {
             unconfirmed.push(index);
@@ -176,33 +180,35 @@ fn compare_and_raise<O: Clone, C: ResourceContext>(
     may_wait: bool,
     origin: impl Fn(usize) -> O,
     now: Moment,
-) -> Arrival {
-    let mut holds: SmallVec<[Moment; 2]> = SmallVec::new();
-    let mut parties: SmallVec<[Party<'_>; 1]> = SmallVec::new();
+) -> ArrivalDecision {
+    let mut not_before: SmallVec<[Moment; 2]> = SmallVec::new();
+    let mut fences: SmallVec<[LockedFence<'_>; 1]> = SmallVec::new();
     for part in &mut *parts {
-        holds.push(part.transition.context.hold(None, now));
-        parties.push(part.as_party());
+        not_before.push(part.transition.context.not_before(None, now));
+        fences.push(part.as_locked_fence());
     }
-    let mut arrival = fence::arrive_held(&mut parties, may_wait, now, |index| holds[index]);
-    let effects: SmallVec<[Effects; 1]> = parties.iter().map(|party| party.effects).collect();
-    drop(parties);
-    if arrival == Arrival::Admitted && parts.iter().any(ArrivalPart::waits_for_old_writes) {
+    let mut arrival = fence::arrive_with_not_before(&mut fences, may_wait, now, |index| not_before[index]);
+    let effects: SmallVec<[FenceEffects; 1]> = fences.iter().map(|fence| fence.effects).collect();
+    drop(fences);
+    if arrival == ArrivalDecision::Admitted && parts.iter().any(ArrivalPart::waits_for_old_writes) {
         arrival = match may_wait {
-            true => Arrival::Waits { raised: false },
-            false => Arrival::Overloaded,
+            true => ArrivalDecision::Waits { raised: false },
+            false => ArrivalDecision::Overloaded,
         };
     }
     match arrival {
-        Arrival::Admitted | Arrival::Waits { .. } | Arrival::Unstored => {
+        ArrivalDecision::Admitted | ArrivalDecision::Waits { .. } | ArrivalDecision::Unstored => {
             for (index, part) in parts.iter_mut().enumerate().filter(|(_, part)| part.has_token()) {
                 part.transition
                     .accept_token(effects[index], || origin(index), now);
             }
         }
-        Arrival::Stale { index, .. } | Arrival::Missing { index } | Arrival::StepTooLarge { index, .. } => {
-            parts[index].transition.notify(Notification::Refused);
+        ArrivalDecision::Stale { index, .. }
+        | ArrivalDecision::Missing { index }
+        | ArrivalDecision::StepTooLarge { index, .. } => {
+            parts[index].transition.notify(ResourceNotification::Refused);
         }
-        Arrival::Overloaded => {}
+        ArrivalDecision::Overloaded => {}
     }
     arrival
 }
@@ -216,13 +222,13 @@ impl<O, C> ArrivalPart<'_, O, C> {
         matches!(self.purpose.claim, Claim::Token(_))
     }
 
-    fn as_party(&mut self) -> Party<'_> {
-        Party {
+    fn as_locked_fence(&mut self) -> LockedFence<'_> {
+        LockedFence {
             core: &mut self.transition.machine.core,
-            door: self.transition.door,
+            door: self.transition.fast_path,
             claim: self.purpose.claim,
             max_step: self.purpose.max_step,
-            effects: Effects::default(),
+            effects: FenceEffects::default(),
         }
     }
 }
@@ -230,10 +236,10 @@ impl<O, C> ArrivalPart<'_, O, C> {
 impl<O: Clone, C: ResourceContext> ArrivalPart<'_, O, C> {
     fn fits_the_mark(&self) -> bool {
         let comparison = self.transition.machine.core.compare(self.purpose.claim);
-        comparison == Comparison::Equal && self.floor_refusal(0).is_none()
+        comparison == ClaimComparison::Equal && self.floor_refusal(0).is_none()
     }
 
-    fn floor_refusal(&self, index: usize) -> Option<Arrival> {
+    fn floor_refusal(&self, index: usize) -> Option<ArrivalDecision> {
         self.transition.floor_refusal(&self.purpose, index)
     }
 
@@ -243,9 +249,9 @@ impl<O: Clone, C: ResourceContext> ArrivalPart<'_, O, C> {
     }
 }
 
-impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
+impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
     /// A floor refuses what the forgotten mark would have refused. It admits nothing: even an equal token needs a raise.
-    pub(super) fn floor_refusal(&self, purpose: &Purpose, index: usize) -> Option<Arrival> {
+    pub(super) fn floor_refusal(&self, purpose: &JoinPurpose, index: usize) -> Option<ArrivalDecision> {
         if self.machine.core.highest().is_some() {
             return None;
         }
@@ -253,30 +259,30 @@ impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
     }
 
     /// A request has the highest token. `effects` are those of its raise, if it has brought that token.
-    pub(super) fn accept_token(&mut self, effects: Effects, origin: impl Fn() -> O, now: Moment) {
+    pub(super) fn accept_token(&mut self, effects: FenceEffects, origin: impl Fn() -> O, now: Moment) {
         // An arrival wakes others only if it shuts the door.
         let has_raised = effects.wake;
         if has_raised {
             let origin = origin();
             self.machine.draining_since.get_or_insert(now);
             self.machine.raised_by = Some(origin.clone());
-            self.notify(Notification::RaiseBegun(origin));
+            self.notify(ResourceNotification::RaiseBegun(origin));
         }
-        if self.door.is_vacant() {
+        if self.fast_path.is_vacant() {
             self.occupy(origin());
         }
-        self.pass_on(effects);
+        self.push_effects(effects);
     }
 
     fn occupy(&mut self, origin: O) {
         let machine = &mut *self.machine;
-        self.door.set_vacant(false);
+        self.fast_path.set_vacant(false);
         machine.raised_by = Some(origin.clone());
         let step = machine.core.step();
-        if matches!(step, Step::Committing(persist) if Some(persist.token) == machine.core.highest()) {
+        if matches!(step, FenceStep::Committing(persist) if Some(persist.token) == machine.core.highest()) {
             machine.storing_for = Some(origin.clone());
         }
-        let mark = machine.core.mark().filter(|_| step == Step::Open);
-        self.notify(Notification::Occupied { mark, origin });
+        let mark = machine.core.mark().filter(|_| step == FenceStep::Open);
+        self.notify(ResourceNotification::Occupied { mark, origin });
     }
 }

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use crate::base::{Moment, Token, TokenFormat};
-use crate::decide::crew::Purpose;
-use crate::decide::fence::Arrival;
+use crate::decide::fence::ArrivalDecision;
+use crate::decide::membership::JoinPurpose;
 
 #[derive(Clone, Copy, Hash, Debug)]
 pub(crate) struct CachedMark {
@@ -21,11 +21,16 @@ impl CachedMark {
     pub(crate) const TTL: Duration = Duration::from_millis(250);
 
     /// Why it refuses part number `index` of a request that first came at `came_at`.
-    pub(super) fn refusal(&self, purpose: &Purpose, index: usize, came_at: Moment) -> Option<Arrival> {
+    pub(super) fn refusal(
+        &self,
+        purpose: &JoinPurpose,
+        index: usize,
+        came_at: Moment,
+    ) -> Option<ArrivalDecision> {
         let refusal = purpose.refusal(index, self.highest)?;
         let ttl = match refusal {
             // Any raise at another gate can bring the token within reach.
-            Arrival::StepTooLarge { .. } => Duration::ZERO,
+            ArrivalDecision::StepTooLarge { .. } => Duration::ZERO,
             _ => CachedMark::TTL,
         };
         let is_fresh = came_at <= self.asked_at.plus(ttl);

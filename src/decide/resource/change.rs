@@ -2,104 +2,106 @@
 
 use std::time::Duration;
 
-use super::effect::{FinishedRaise, Notification, ResourceEffect};
-use super::event::{ChangeReply, LedgerAnswer, ResourceContext};
-use super::{OwnReset, Transition};
+use super::effect::{FinishedRaise, ResourceEffect, ResourceNotification};
+use super::event::{ChangeReply, LedgerResponse, ResourceContext};
+use super::{OwnReset, ResourceTransition};
 use crate::base::{Moment, Token, TokenFormat};
-use crate::decide::crew::{Level, OwnChange, Standing, Want};
-use crate::decide::fence::{Claim, Comparison, Effects, Persist, Step};
+use crate::decide::fence::{Claim, ClaimComparison, FenceEffects, FenceStep, PersistRequest};
+use crate::decide::membership::{JoinResult, MarkLevel, PendingChange, RequestedChange};
 
 // ---- a change begins; `arrival.rs` has the raise by a request
 
-impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
+impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
     pub(super) fn reset(&mut self, token: Token, format: TokenFormat, now: Moment) {
         self.machine.format = Some(format);
         // A raise that the ledger has already comes first.
         let from = match self.machine.core.step() {
-            Step::Committing(raise) => Some(raise.token),
-            Step::Open | Step::Draining | Step::Unstored { .. } => self.machine.core.mark(),
+            FenceStep::Committing(raise) => Some(raise.token),
+            FenceStep::Open | FenceStep::Draining | FenceStep::Unstored { .. } => self.machine.core.mark(),
         };
         self.machine.own_reset = Some(OwnReset { from });
         self.machine.draining_since.get_or_insert(now);
-        self.door.set_vacant(false);
-        let hold = self.context.hold(None, now);
-        let effects = self.machine.core.reset(self.door, token, now, hold);
-        self.pass_on(effects);
+        self.fast_path.set_vacant(false);
+        let not_before = self.context.not_before(None, now);
+        let effects = self.machine.core.reset(self.fast_path, token, now, not_before);
+        self.push_effects(effects);
     }
 
     pub(super) fn shut_out(&mut self, token: Token, format: TokenFormat, origin: O, now: Moment) {
         self.machine.format.get_or_insert(format);
         self.machine.raised_by = Some(origin);
         self.machine.draining_since.get_or_insert(now);
-        self.door.set_vacant(true);
-        let hold = self.context.hold(None, now);
-        let effects = self.machine.core.raise(self.door, token, now, hold);
-        self.pass_on(effects);
+        self.fast_path.set_vacant(true);
+        let not_before = self.context.not_before(None, now);
+        let effects = self.machine.core.raise(self.fast_path, token, now, not_before);
+        self.push_effects(effects);
     }
 
     /// A gate that is away has nothing to drain. Its next join finds the want.
-    pub(super) fn wanted(&mut self, want: Want, now: Moment) {
-        if !self.is_away() {
-            let (Want::Raise(level) | Want::Reset(level, _)) = want;
+    pub(super) fn on_pending_change(&mut self, pending_change: PendingChange, now: Moment) {
+        if !self.is_unjoined() {
+            let (PendingChange::Raise(level) | PendingChange::Reset(level, _)) = pending_change;
             self.machine.format.get_or_insert(level.format);
-            let effects = self.follow(want, now);
-            self.pass_on(effects);
+            let effects = self.follow(pending_change, now);
+            self.push_effects(effects);
         }
     }
 
     /// Shuts the fence for a change that the shared ledger has. The ledger hears of it when the fence has drained.
-    pub(super) fn follow(&mut self, want: Want, now: Moment) -> Effects {
-        let hold = self.context.hold(None, now);
+    pub(super) fn follow(&mut self, pending_change: PendingChange, now: Moment) -> FenceEffects {
+        let not_before = self.context.not_before(None, now);
         let core = &mut self.machine.core;
-        let (level, effects) = match want {
-            Want::Raise(level) if core.compare(Claim::Token(level.token)) == Comparison::Raise => {
-                (level, core.raise(self.door, level.token, now, hold))
+        let (level, effects) = match pending_change {
+            PendingChange::Raise(level)
+                if core.compare(Claim::Token(level.token)) == ClaimComparison::Raise =>
+            {
+                (level, core.raise(self.fast_path, level.token, now, not_before))
             }
-            Want::Reset(level, _) if !core.is_resetting() => {
-                (level, core.reset(self.door, level.token, now, hold))
+            PendingChange::Reset(level, _) if !core.is_resetting() => {
+                (level, core.reset(self.fast_path, level.token, now, not_before))
             }
-            Want::Raise(_) | Want::Reset(..) => return Effects::default(),
+            PendingChange::Raise(_) | PendingChange::Reset(..) => return FenceEffects::default(),
         };
-        self.door.set_vacant(level.is_vacant);
+        self.fast_path.set_vacant(level.is_vacant);
         self.machine.draining_since.get_or_insert(now);
         self.machine.raised_by = None;
-        self.notify(Notification::RaisedElsewhere);
+        self.notify(ResourceNotification::RaisedElsewhere);
         effects
     }
 }
 
 // ---- a change waits, and goes to the ledger
 
-impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
+impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
     pub(super) fn advance(&mut self, now: Moment) {
-        let hold = self.hold_of_pending_change(now);
-        let effects = self.machine.core.advance(self.door, now, hold);
-        self.pass_on(effects);
+        let not_before = self.pending_change_not_before(now);
+        let effects = self.machine.core.advance(self.fast_path, now, not_before);
+        self.push_effects(effects);
     }
 
     pub(super) fn add_doubt(&mut self, until: Moment, now: Moment) {
-        let hold = self.hold_of_pending_change(now);
-        let effects = self.machine.core.doubt(self.door, until, now, hold);
-        self.pass_on(effects);
+        let not_before = self.pending_change_not_before(now);
+        let effects = self.machine.core.doubt(self.fast_path, until, now, not_before);
+        self.push_effects(effects);
     }
 
     pub(super) fn remove_doubt(&mut self, until: Moment, now: Moment) {
-        let hold = self.hold_of_pending_change(now);
-        let effects = self.machine.core.prove(self.door, until, now, hold);
-        self.pass_on(effects);
+        let not_before = self.pending_change_not_before(now);
+        let effects = self.machine.core.prove(self.fast_path, until, now, not_before);
+        self.push_effects(effects);
     }
 
-    fn hold_of_pending_change(&self, now: Moment) -> Moment {
+    fn pending_change_not_before(&self, now: Moment) -> Moment {
         let core = &self.machine.core;
-        if core.step() == Step::Open {
+        if core.step() == FenceStep::Open {
             return Moment::default();
         }
         let token = core.highest().filter(|_| !core.is_resetting());
-        self.context.hold(token, now)
+        self.context.not_before(token, now)
     }
 
     /// Turns the effects of the fence's core into those of the machine.
-    pub(super) fn pass_on(&mut self, effects: Effects) {
+    pub(super) fn push_effects(&mut self, effects: FenceEffects) {
         if effects.wake {
             self.effects.push(ResourceEffect::WakeAll);
         }
@@ -113,19 +115,19 @@ impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
         }
     }
 
-    fn persist(&mut self, persist: Persist) {
+    fn persist(&mut self, persist: PersistRequest) {
         self.machine.storing_for.clone_from(&self.machine.raised_by);
         let level = self.level(persist.token);
         let own = match persist.reset {
             true => self
                 .machine
                 .own_reset
-                .map(|OwnReset { from }| OwnChange::Reset { from, to: level }),
+                .map(|OwnReset { from }| RequestedChange::Reset { from, to: level }),
             false => self
                 .machine
                 .raised_by
                 .is_some()
-                .then_some(OwnChange::Raise(level)),
+                .then_some(RequestedChange::Raise(level)),
         };
         self.effects.push(ResourceEffect::Persist(own));
     }
@@ -133,7 +135,7 @@ impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
     /// The other gates can drain while this one still waits for its own writes, or for the ledger.
     fn announce(&mut self) {
         let core = &self.machine.core;
-        let waits = matches!(core.step(), Step::Draining | Step::Committing(_));
+        let waits = matches!(core.step(), FenceStep::Draining | FenceStep::Committing(_));
         let is_own_raise = self.machine.raised_by.is_some() && !core.is_resetting();
         if waits
             && is_own_raise
@@ -144,39 +146,39 @@ impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
         }
     }
 
-    fn level(&self, token: Token) -> Level {
-        Level {
+    fn level(&self, token: Token) -> MarkLevel {
+        MarkLevel {
             token,
             format: self.machine.format(),
-            is_vacant: self.door.is_vacant(),
+            is_vacant: self.fast_path.is_vacant(),
         }
     }
 }
 
 // ---- the ledger answers
 
-impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
-    pub(super) fn durable(&mut self, answer: LedgerAnswer<ChangeReply>, now: Moment) {
-        let Step::Committing(persist) = self.machine.core.step() else {
+impl<O: Clone, C: ResourceContext> ResourceTransition<'_, O, C> {
+    pub(super) fn durable(&mut self, response: LedgerResponse<ChangeReply>, now: Moment) {
+        let FenceStep::Committing(persist) = self.machine.core.step() else {
             unreachable!("the ledger answers once for each time it was asked")
         };
-        let hold = self.hold_of_pending_change(now);
-        let effects = match answer {
-            LedgerAnswer::Failed => self.machine.core.durable(self.door, false, now, hold),
-            LedgerAnswer::Done => self.conclude(persist, &self.reply_to(persist), now, hold),
-            LedgerAnswer::Shared(reply) => self.conclude(persist, &reply, now, hold),
+        let not_before = self.pending_change_not_before(now);
+        let effects = match response {
+            LedgerResponse::Failed => self.machine.core.durable(self.fast_path, false, now, not_before),
+            LedgerResponse::Done => self.conclude(persist, &self.reply_to(persist), now, not_before),
+            LedgerResponse::Shared(reply) => self.conclude(persist, &reply, now, not_before),
         };
-        self.pass_on(effects);
+        self.push_effects(effects);
     }
 
     /// The ledger of a single gate stores what it gets, and records the use with it.
-    fn reply_to(&self, persist: Persist) -> ChangeReply {
-        let mark = Level {
+    fn reply_to(&self, persist: PersistRequest) -> ChangeReply {
+        let mark = MarkLevel {
             is_vacant: false,
             ..self.level(persist.token)
         };
         ChangeReply {
-            standing: Standing {
+            join_result: JoinResult {
                 is_joined: true,
                 mark: Some(mark),
                 want: None,
@@ -185,17 +187,23 @@ impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
         }
     }
 
-    fn conclude(&mut self, persist: Persist, reply: &ChangeReply, now: Moment, hold: Moment) -> Effects {
-        let standing = &reply.standing;
+    fn conclude(
+        &mut self,
+        persist: PersistRequest,
+        reply: &ChangeReply,
+        now: Moment,
+        not_before: Moment,
+    ) -> FenceEffects {
+        let join_result = &reply.join_result;
         let before = self.machine.core.mark();
-        let mark = standing.mark.map(|mark| mark.token);
+        let mark = join_result.mark.map(|mark| mark.token);
         let raised_by = self.machine.storing_for.take().filter(|_| !persist.reset);
-        self.take_standing(standing, raised_by.is_some());
+        self.apply_join_result(join_result, raised_by.is_some());
         let core = &mut self.machine.core;
-        let effects = core.conclude(self.door, mark, standing.is_joined, now, hold);
+        let effects = core.conclude(self.fast_path, mark, join_result.is_joined, now, not_before);
         if let Some(origin) = raised_by.filter(|_| mark >= Some(persist.token)) {
             let since = self.machine.draining_since;
-            self.notify(Notification::RaiseDone(FinishedRaise {
+            self.notify(ResourceNotification::RaiseDone(FinishedRaise {
                 token: persist.token,
                 before,
                 highest: self.machine.core.highest(),
@@ -203,10 +211,10 @@ impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
                 origin,
             }));
         }
-        if self.machine.core.step() == Step::Open
+        if self.machine.core.step() == FenceStep::Open
             && let Some(since) = self.machine.draining_since.take()
         {
-            self.notify(Notification::Drained(now.since(since)));
+            self.notify(ResourceNotification::Drained(now.since(since)));
         }
         if persist.reset && self.machine.own_reset.take().is_some() {
             self.effects.push(match reply.has_dropped_reset {
@@ -219,16 +227,18 @@ impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
 
     /// Takes from the ledger's answer what the core doesn't know of. This comes before the door opens, because requests
     /// read the door's flags without a lock. `has_new_holder` says that the holder of a new mark is at this gate.
-    pub(super) fn take_standing(&mut self, standing: &Standing, has_new_holder: bool) {
+    pub(super) fn apply_join_result(&mut self, join_result: &JoinResult, has_new_holder: bool) {
         self.machine.cached_mark = None;
-        self.machine.is_joined_without_mark = standing.is_joined && standing.mark.is_none();
-        if standing.mark.is_some_and(|mark| mark.is_vacant) && self.machine.raised_by.is_none() {
-            self.door.set_vacant(true);
+        self.machine.is_joined_without_mark = join_result.is_joined && join_result.mark.is_none();
+        if join_result.mark.is_some_and(|mark| mark.is_vacant) && self.machine.raised_by.is_none() {
+            self.fast_path.set_vacant(true);
         }
         if self.context.is_shared() {
-            let is_brief = has_new_holder && self.context.prefers_brief_use(self.machine.format());
-            self.door.set_brief(is_brief);
-            self.effects.push(ResourceEffect::PlanStay { is_brief });
+            let is_eager_release =
+                has_new_holder && self.context.prefers_eager_release(self.machine.format());
+            self.fast_path.set_eager_release(is_eager_release);
+            self.effects
+                .push(ResourceEffect::PlanRelease { is_eager_release });
         }
     }
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::base::{Moment, Token, TokenFormat};
-use crate::decide::crew::{Level, OwnChange, Purpose};
 use crate::decide::fence::Claim;
+use crate::decide::membership::{JoinPurpose, MarkLevel, RequestedChange};
 
 /// Something that the shell has to do. The commands of one transition go to the ledger in their order.
 #[derive(Debug)]
@@ -14,10 +14,10 @@ pub(crate) enum ResourceEffect<O> {
     /// Ask the ledger to delete the use that a join has just recorded. Do so before the next event.
     Leave,
     /// Tell the other gates of a higher token that can't go to the ledger yet.
-    Announce(Level),
+    Announce(MarkLevel),
     /// The fence has drained, so ask the ledger to end the change. `None` means that the change is another gate's.
     /// Answer with [`super::ResourceEvent::Durable`].
-    Persist(Option<OwnChange>),
+    Persist(Option<RequestedChange>),
     /// Wake and unregister all requests and sessions. A request that still waits registers again.
     WakeAll,
     /// Wake the requests that wait for their admission. They stay registered, so the machine keeps the outcome of the
@@ -30,15 +30,15 @@ pub(crate) enum ResourceEffect<O> {
     /// The operator's reset to this token will never happen, because another gate has changed the mark.
     ResetDropped(Token),
     /// The gate has joined. If the use is brief, leave right after the new holder's requests.
-    PlanStay {
-        is_brief: bool,
+    PlanRelease {
+        is_eager_release: bool,
     },
-    Notify(Notification<O>),
+    Notify(ResourceNotification<O>),
 }
 
 /// News for the rest of the gate: for the log, the metrics, the texts of refusals and the watch. The machine needs no answer.
 #[derive(Debug)]
-pub(crate) enum Notification<O> {
+pub(crate) enum ResourceNotification<O> {
     /// A token was refused at this fence.
     Refused,
     /// A request at this gate has brought a higher token. The watch has to follow the resource's lock from now on.
@@ -47,7 +47,7 @@ pub(crate) enum Notification<O> {
     RaiseDone(FinishedRaise<O>),
     /// A join has raised the mark, so no drain was needed.
     RaisedByJoin {
-        level: Level,
+        level: MarkLevel,
         before: Option<Token>,
         origin: O,
     },
@@ -61,7 +61,7 @@ pub(crate) enum Notification<O> {
     Drained(Duration),
 }
 
-/// The details of [`Notification::RaiseDone`].
+/// The details of [`ResourceNotification::RaiseDone`].
 #[derive(Debug)]
 pub(crate) struct FinishedRaise<O> {
     pub(crate) token: Token,
@@ -75,24 +75,24 @@ pub(crate) struct FinishedRaise<O> {
 /// One join. The shell keeps it until the ledger answers.
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct JoinRequest<O> {
-    pub(crate) purpose: Purpose,
+    pub(crate) purpose: JoinPurpose,
     /// An operator's token can be compared with any kind of mark.
     pub(super) is_operator: bool,
     /// The origin of the offer, if `purpose` has one.
-    pub(super) offered_by: Option<O>,
+    pub(super) proposed_by: Option<O>,
 }
 
 impl<O> JoinRequest<O> {
-    pub(crate) fn has_offer(&self) -> bool {
-        self.offered_by.is_some()
+    pub(crate) fn has_proposal(&self) -> bool {
+        self.proposed_by.is_some()
     }
 
-    pub(crate) fn offered_by(&self) -> Option<&O> {
-        self.offered_by.as_ref()
+    pub(crate) fn proposed_by(&self) -> Option<&O> {
+        self.proposed_by.as_ref()
     }
 
     /// The format of this mark, if the request's token can't be compared with it.
-    pub(crate) fn conflict_with(&self, mark: Option<Level>) -> Option<TokenFormat> {
+    pub(crate) fn conflict_with(&self, mark: Option<MarkLevel>) -> Option<TokenFormat> {
         let is_compared = matches!(self.purpose.claim, Claim::Token(_)) && !self.is_operator;
         let format = mark?.format;
         (is_compared && !format.same_kind(self.purpose.format)).then_some(format)

@@ -2,7 +2,7 @@
 
 use super::effect::JoinRequest;
 use crate::base::{Moment, Token, TokenFormat};
-use crate::decide::crew::{Standing, Want};
+use crate::decide::membership::{JoinResult, PendingChange};
 
 /// Something has happened to one resource.
 #[derive(Debug)]
@@ -10,7 +10,7 @@ pub(crate) enum ResourceEvent<O> {
     /// A pending change may be able to go on: a timer has run out, the last flight has settled, or a wait has ended.
     Advance,
     /// The answer to a committed write is lost. The write is in doubt until then.
-    AnswerLost { until: Moment },
+    ResponseLost { until: Moment },
     /// There is proof that such a write has settled.
     DoubtProven { until: Moment },
     /// The gate needs the ledger's mark, and has no token to present. It joins if the fence is away.
@@ -18,13 +18,13 @@ pub(crate) enum ResourceEvent<O> {
     /// The answer to [`super::ResourceEffect::Join`].
     Joined {
         request: JoinRequest<O>,
-        answer: LedgerAnswer<JoinReply>,
+        response: LedgerResponse<JoinReply>,
         /// Whether the request's offer may still start a raise. It may not if the gate has stopped serving, or if a
         /// lock service has to confirm the token by now.
         may_raise: bool,
     },
     /// Another gate wants to change the mark.
-    Wanted(Want),
+    ChangePending(PendingChange),
     /// An operator sets the mark. No reset may be pending, and one of several gates must have joined.
     Reset { token: Token, format: TokenFormat },
     /// The watch raises the mark above a holder that is gone. The token must compare as a raise, and one of several
@@ -35,12 +35,12 @@ pub(crate) enum ResourceEvent<O> {
         origin: O,
     },
     /// The answer to [`super::ResourceEffect::Persist`].
-    Durable(LedgerAnswer<ChangeReply>),
+    Durable(LedgerResponse<ChangeReply>),
 }
 
 /// What the ledger says about a join or a change.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum LedgerAnswer<T> {
+pub(crate) enum LedgerResponse<T> {
     /// The command may or may not have taken effect.
     Failed,
     /// The ledger of a single gate has done what it was asked.
@@ -52,7 +52,7 @@ pub(crate) enum LedgerAnswer<T> {
 /// A shared ledger's answer to a change.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ChangeReply {
-    pub(crate) standing: Standing,
+    pub(crate) join_result: JoinResult,
     /// The change was this gate's reset, and the mark was no longer the one that it was ordered for.
     pub(crate) has_dropped_reset: bool,
 }
@@ -60,32 +60,32 @@ pub(crate) struct ChangeReply {
 /// A shared ledger's answer to a join.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct JoinReply {
-    pub(crate) standing: Standing,
+    pub(crate) join_result: JoinResult,
     /// The standing is no older than this.
     pub(crate) asked_at: Moment,
-    pub(crate) offer: OfferOutcome,
+    pub(crate) proposal: ProposalOutcome,
     /// The watch knows that the resource's lock has no holder.
     pub(crate) is_unheld: bool,
 }
 
 /// What a join has done with its offer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum OfferOutcome {
+pub(crate) enum ProposalOutcome {
     /// Nothing, or the join had no offer.
     Unused,
     /// The token has become the mark.
     Raised { before: Option<Token> },
     /// The token has become the want.
-    Wanted,
+    Pending,
 }
 
-impl OfferOutcome {
+impl ProposalOutcome {
     /// From what the join's transaction has written. `before` is the mark that it has found.
-    pub(crate) fn of(has_raised: bool, has_wanted: bool, before: Option<Token>) -> OfferOutcome {
-        match (has_raised, has_wanted) {
-            (_, true) => OfferOutcome::Wanted,
-            (true, false) => OfferOutcome::Raised { before },
-            (false, false) => OfferOutcome::Unused,
+    pub(crate) fn of(has_raised: bool, is_pending: bool, before: Option<Token>) -> ProposalOutcome {
+        match (has_raised, is_pending) {
+            (_, true) => ProposalOutcome::Pending,
+            (true, false) => ProposalOutcome::Raised { before },
+            (false, false) => ProposalOutcome::Unused,
         }
     }
 }
@@ -101,7 +101,7 @@ pub(crate) trait ResourceContext {
 
     /// The moment before which no change may go to the ledger, because writes that this fence doesn't count can still
     /// land. `token` is that of a pending raise.
-    fn hold(&self, token: Option<Token>, now: Moment) -> Moment;
+    fn not_before(&self, token: Option<Token>, now: Moment) -> Moment;
 
     /// Whether a raise to this token has to wait for a rename. `None` stands for any token.
     fn waits_for_rename(&self, token: Option<Token>) -> bool;
@@ -113,5 +113,5 @@ pub(crate) trait ResourceContext {
     fn has_lost_session(&self, now: Moment) -> bool;
 
     /// Whether the gate should leave right after the requests of a new holder.
-    fn prefers_brief_use(&self, format: TokenFormat) -> bool;
+    fn prefers_eager_release(&self, format: TokenFormat) -> bool;
 }

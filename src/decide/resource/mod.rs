@@ -2,7 +2,7 @@
 //! mark asks of the ledger, and what the ledger's answers and the wants of other gates mean.
 //!
 //! An event and one `now` go in, and a list of [`ResourceEffect`]s comes out. The machine has no lock, clock or waker.
-//! Two shells run it: `marks/keeper/` in the gate, and `tests/models/crew/keeper.rs` in the model.
+//! Two shells run it: `marks/keeper/` in the gate, and `tests/models/membership/keeper.rs` in the model.
 //!
 //! | file | has |
 //! | --- | --- |
@@ -23,20 +23,20 @@ mod join;
 
 pub(crate) use self::arrival::{ArrivalOutcome, ArrivalPart, ArrivingRequest, arrive};
 pub(crate) use self::cached_mark::CachedMark;
-pub(crate) use self::effect::{FinishedRaise, JoinRequest, Notification, ResourceEffect};
+pub(crate) use self::effect::{FinishedRaise, JoinRequest, ResourceEffect, ResourceNotification};
 pub(crate) use self::event::{
-    ChangeReply, JoinReply, LedgerAnswer, OfferOutcome, ResourceContext, ResourceEvent,
+    ChangeReply, JoinReply, LedgerResponse, ProposalOutcome, ResourceContext, ResourceEvent,
 };
 use crate::base::{Moment, Token, TokenFormat};
-use crate::decide::fence::{Core, Door};
+use crate::decide::fence::{FastPath, FenceCore};
 
-/// The state of one resource that its [`Door`] does not hold.
+/// The state of one resource that its [`FastPath`] does not hold.
 ///
 /// `O` is the *origin* of a token: what the shell wants to remember of the request that brought it. The machine only
 /// passes it on.
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct ResourceMachine<O> {
-    core: Core,
+    core: FenceCore,
     /// From the first event that names a format, or from an operator's reset.
     format: Option<TokenFormat>,
     join: JoinState,
@@ -70,9 +70,9 @@ enum JoinState {
 
 impl<O> ResourceMachine<O> {
     /// The machine of a fence that is at rest.
-    pub(crate) fn new(door: &Door) -> Self {
+    pub(crate) fn new(fast_path: &FastPath) -> Self {
         ResourceMachine {
-            core: Core::at_rest(door),
+            core: FenceCore::at_rest(fast_path),
             format: None,
             join: JoinState::Idle,
             cached_mark: None,
@@ -84,8 +84,8 @@ impl<O> ResourceMachine<O> {
         }
     }
 
-    /// The tokens, the pending change and the doubts. Only a [`Transition`] changes them.
-    pub(crate) fn core(&self) -> &Core {
+    /// The tokens, the pending change and the doubts. Only a [`ResourceTransition`] changes them.
+    pub(crate) fn core(&self) -> &FenceCore {
         &self.core
     }
 
@@ -119,18 +119,18 @@ impl<O> ResourceMachine<O> {
 }
 
 /// One step of one machine. The shell holds the fence's lock for as long as this value lives.
-pub(crate) struct Transition<'a, O, C> {
+pub(crate) struct ResourceTransition<'a, O, C> {
     machine: &'a mut ResourceMachine<O>,
-    door: &'a Door,
+    fast_path: &'a FastPath,
     context: C,
     effects: Vec<ResourceEffect<O>>,
 }
 
-impl<'a, O: Clone, C: ResourceContext> Transition<'a, O, C> {
-    pub(crate) fn new(machine: &'a mut ResourceMachine<O>, door: &'a Door, context: C) -> Self {
-        Transition {
+impl<'a, O: Clone, C: ResourceContext> ResourceTransition<'a, O, C> {
+    pub(crate) fn new(machine: &'a mut ResourceMachine<O>, fast_path: &'a FastPath, context: C) -> Self {
+        ResourceTransition {
             machine,
-            door,
+            fast_path,
             context,
             effects: Vec::new(),
         }
@@ -140,31 +140,31 @@ impl<'a, O: Clone, C: ResourceContext> Transition<'a, O, C> {
     pub(crate) fn handle(mut self, event: ResourceEvent<O>, now: Moment) -> Vec<ResourceEffect<O>> {
         match event {
             ResourceEvent::Advance => self.advance(now),
-            ResourceEvent::AnswerLost { until } => self.add_doubt(until, now),
+            ResourceEvent::ResponseLost { until } => self.add_doubt(until, now),
             ResourceEvent::DoubtProven { until } => self.remove_doubt(until, now),
             ResourceEvent::FetchMark { format } => self.fetch_mark(format),
             ResourceEvent::Joined {
                 request,
-                answer,
+                response,
                 may_raise,
-            } => self.joined(request, answer, may_raise, now),
-            ResourceEvent::Wanted(want) => self.wanted(want, now),
+            } => self.joined(request, response, may_raise, now),
+            ResourceEvent::ChangePending(pending_change) => self.on_pending_change(pending_change, now),
             ResourceEvent::Reset { token, format } => self.reset(token, format, now),
             ResourceEvent::ShutOut {
                 token,
                 format,
                 origin,
             } => self.shut_out(token, format, origin, now),
-            ResourceEvent::Durable(answer) => self.durable(answer, now),
+            ResourceEvent::Durable(response) => self.durable(response, now),
         }
         self.effects
     }
 
-    fn is_away(&self) -> bool {
-        self.machine.core.is_away(self.door)
+    fn is_unjoined(&self) -> bool {
+        self.machine.core.is_unjoined(self.fast_path)
     }
 
-    fn notify(&mut self, notification: Notification<O>) {
+    fn notify(&mut self, notification: ResourceNotification<O>) {
         self.effects.push(ResourceEffect::Notify(notification));
     }
 }

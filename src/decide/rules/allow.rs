@@ -10,24 +10,24 @@ use crate::base::ClientCert;
 
 /// The client that sends a request.
 #[derive(Clone, Copy, Debug)]
-pub struct Sender<'a> {
+pub struct ClientIdentity<'a> {
     /// The peer's address.
     pub ip: IpAddr,
     /// Its certificate, if the listener has verified one.
     pub cert: Option<&'a ClientCert>,
 }
 
-impl Sender<'_> {
+impl ClientIdentity<'_> {
     /// A client without a certificate.
     #[must_use]
-    pub fn at(ip: IpAddr) -> Sender<'static> {
-        Sender { ip, cert: None }
+    pub fn at(ip: IpAddr) -> ClientIdentity<'static> {
+        ClientIdentity { ip, cert: None }
     }
 }
 
 /// Which clients may present tokens. A client must fit both fields.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Allow {
+pub struct ClientAllowlist {
     /// The networks; empty for every address.
     pub cidr: Box<[IpNet]>,
     /// The certificate; `None` if the client needs none.
@@ -38,22 +38,22 @@ pub struct Allow {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CertPattern {
     text: Box<str>,
-    name: Name,
+    name: CertNameKind,
     /// The part of `text` after the kind of name.
     pattern: Box<str>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Name {
+enum CertNameKind {
     Common,
     Dns,
     Uri,
 }
 
-impl Allow {
+impl ClientAllowlist {
     /// Whether this client may present tokens.
     #[must_use]
-    pub fn fits(&self, from: &Sender<'_>) -> bool {
+    pub fn fits(&self, from: &ClientIdentity<'_>) -> bool {
         let known = self
             .client_cert
             .as_ref()
@@ -77,9 +77,9 @@ impl CertPattern {
     /// What is wrong, and how to write it.
     pub fn parse(text: &str) -> Result<CertPattern, String> {
         let kinds = [
-            ("CN=", Name::Common),
-            ("SAN=DNS:", Name::Dns),
-            ("SAN=URI:", Name::Uri),
+            ("CN=", CertNameKind::Common),
+            ("SAN=DNS:", CertNameKind::Dns),
+            ("SAN=URI:", CertNameKind::Uri),
         ];
         let found = kinds
             .into_iter()
@@ -106,13 +106,13 @@ impl CertPattern {
     #[must_use]
     pub fn fits(&self, cert: &ClientCert) -> bool {
         match self.name {
-            Name::Common => cert
+            CertNameKind::Common => cert
                 .common_name
                 .as_deref()
                 .is_some_and(|name| fits(&self.pattern, name)),
-            Name::Uri => cert.uris.iter().any(|uri| fits(&self.pattern, uri)),
+            CertNameKind::Uri => cert.uris.iter().any(|uri| fits(&self.pattern, uri)),
             // DNS names have no letter case.
-            Name::Dns => {
+            CertNameKind::Dns => {
                 let pattern = self.pattern.to_ascii_lowercase();
                 let mut names = cert.dns_names.iter();
                 names.any(|name| fits(&pattern, &name.to_ascii_lowercase()))
@@ -123,7 +123,7 @@ impl CertPattern {
 
 #[cfg(test)]
 mod tests {
-    use super::{Allow, CertPattern, Sender};
+    use super::{CertPattern, ClientAllowlist, ClientIdentity};
     use crate::base::ClientCert;
 
     fn cert(common_name: &str) -> ClientCert {
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn address_and_certificate_must_both_fit() {
-        let allow = Allow {
+        let allow = ClientAllowlist {
             cidr: ["10.0.0.0/8".parse().unwrap(), "fd00::/8".parse().unwrap()].into(),
             client_cert: Some(CertPattern::parse("CN=a").unwrap()),
         };
@@ -177,7 +177,7 @@ mod tests {
             ("fe00::1", Some(&a), false),
         ] {
             let ip = ip.parse().unwrap();
-            assert_eq!(allow.fits(&Sender { ip, cert }), fits, "{ip} {cert:?}");
+            assert_eq!(allow.fits(&ClientIdentity { ip, cert }), fits, "{ip} {cert:?}");
         }
     }
 }

@@ -9,18 +9,21 @@ mod uncompared;
 
 use std::ops::Deref;
 
-pub(crate) use self::locks::Label;
+pub(crate) use self::locks::LoginLabel;
 use super::fold::{fold, folded};
 use super::glob::fits;
-use super::index::{Field, Seen};
-use super::pieces::{Piece, split};
-use super::scratch::{Scratch, Unfit};
-use super::sent::only;
-use super::verdict::{Claims, Extracted, Fault, FormerClaim, Objection, Verdict};
+use super::index::{IndexField, IndexValue};
+use super::raw_token::only;
+use super::scratch::{InvalidClaims, RuleScratch};
+use super::template_syntax::{TemplatePiece, split};
+use super::verdict::{ExtractedClaim, FormerClaim, ObjectionKind, RequestClaims, RuleObjection, Verdict};
 use super::{
-    FieldValue, Former, Locks, Policy, RuleTerms, Sender, Sent, Shape, ShapePart, TokenPattern, Unmatched,
+    ClientIdentity, ClientLocks, FormerRules, NameShape, RawFieldValue, RawToken, RuleTerms, ShapePart,
+    TokenPattern, UnmatchedPolicies, UnmatchedPolicy,
 };
 use crate::base::{Reason, TokenFormat};
+#[doc(hidden)]
+pub use crate::released::names::decide::rules::database::*;
 
 /// The rules of one listener.
 #[derive(Debug)]
@@ -28,9 +31,9 @@ pub struct DatabaseRules {
     /// The rules, in order. The first rule that matches a login takes the session.
     pub rules: Box<[DatabaseRule]>,
     /// What happens to sessions that no rule takes.
-    pub unmatched: Policy,
+    pub unmatched: UnmatchedPolicy,
     /// The rules of earlier configurations that gave sessions other names.
-    pub former: Former<DatabaseRules>,
+    pub former: FormerRules<DatabaseRules>,
 }
 
 /// One rule.
@@ -53,7 +56,7 @@ pub struct DatabaseRule {
 #[derive(Clone, Debug)]
 pub struct DatabaseFence {
     /// How the resource is named.
-    pub resource: Naming,
+    pub resource: ResourceNaming,
     /// Where the token comes from.
     pub token: LoginSource,
     /// The server gets the user's name without the token.
@@ -66,7 +69,7 @@ pub struct DatabaseFence {
 
 /// How a resource is named.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Naming {
+pub enum ResourceNaming {
     /// By a text in which `{database}` and `{user}` are filled in.
     Template(String),
     /// By the client.
@@ -95,7 +98,7 @@ pub enum LoginField {
 
 /// What a client has said about its session.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Login {
+pub struct DatabaseLogin {
     /// The user's name.
     pub user: String,
     /// The database's name; empty if there is none.
@@ -110,7 +113,7 @@ pub struct Login {
 
 /// What a session may do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Access {
+pub enum SessionAccess {
     /// Its tokens are compared before each statement.
     Fenced,
     /// It has no token for its resources, and has to be read-only.
@@ -122,22 +125,22 @@ pub enum Access {
 impl DatabaseRules {
     /// The rule that takes this login.
     #[must_use]
-    pub fn rule_of(&self, login: &Login) -> Option<&DatabaseRule> {
-        let see = |field: &Field| match field {
-            Field::User => Seen::folded(&login.user),
-            _ => Seen::folded(&login.database),
+    pub fn rule_of(&self, login: &DatabaseLogin) -> Option<&DatabaseRule> {
+        let value_of = |field: &IndexField| match field {
+            IndexField::User => IndexValue::folded(&login.user),
+            _ => IndexValue::folded(&login.database),
         };
         self.former
             .shortcuts
-            .first(&self.rules, see, |rule| rule.matches(login).then_some(rule))
+            .first(&self.rules, value_of, |rule| rule.matches(login).then_some(rule))
     }
 
     /// Makes a long list of rules fast. The rules must not change after this.
     pub(crate) fn with_shortcuts(self) -> DatabaseRules {
         self.former.shortcuts.make(&self.rules, |rule| {
             let sources = rule.fences.iter().map(|fence| match &fence.resource {
-                Naming::Client(source) => (&fence.token, Some(source)),
-                Naming::Template(_) => (&fence.token, None),
+                ResourceNaming::Client(source) => (&fence.token, Some(source)),
+                ResourceNaming::Template(_) => (&fence.token, None),
             });
             (rule.mode, sources.collect::<Vec<_>>())
         });
@@ -152,14 +155,19 @@ impl DatabaseRules {
     /// Reads the resources and tokens of a session into the scratch.
     ///
     /// # Errors
-    /// [`Unfit`] if the session must not run statements, unless its rule only observes.
-    pub fn judge(&self, login: &Login, from: &Sender<'_>, scratch: &mut Scratch) -> Result<Access, Unfit> {
+    /// [`InvalidClaims`] if the session must not run statements, unless its rule only observes.
+    pub fn judge(
+        &self,
+        login: &DatabaseLogin,
+        from: &ClientIdentity<'_>,
+        scratch: &mut RuleScratch,
+    ) -> Result<SessionAccess, InvalidClaims> {
         let rule = self.extract(login, from, &mut scratch.claims);
-        scratch.fit()?;
+        scratch.check()?;
         Ok(match (rule, scratch.claims.verdict()) {
-            (None, _) => Access::Unmatched,
-            (Some(_), Verdict::Pass) => Access::ReadOnly,
-            (Some(_), _) => Access::Fenced,
+            (None, _) => SessionAccess::Unmatched,
+            (Some(_), Verdict::Pass) => SessionAccess::ReadOnly,
+            (Some(_), _) => SessionAccess::Fenced,
         })
     }
 
@@ -167,9 +175,9 @@ impl DatabaseRules {
     /// claims must be read-only.
     pub(crate) fn extract(
         &self,
-        login: &Login,
-        from: &Sender<'_>,
-        claims: &mut Claims,
+        login: &DatabaseLogin,
+        from: &ClientIdentity<'_>,
+        claims: &mut RequestClaims,
     ) -> Option<&DatabaseRule> {
         let rule = self.extract_claims(login, from, claims);
         if self.former.only_observes {
@@ -178,21 +186,26 @@ impl DatabaseRules {
         rule
     }
 
-    fn extract_claims(&self, login: &Login, from: &Sender<'_>, claims: &mut Claims) -> Option<&DatabaseRule> {
+    fn extract_claims(
+        &self,
+        login: &DatabaseLogin,
+        from: &ClientIdentity<'_>,
+        claims: &mut RequestClaims,
+    ) -> Option<&DatabaseRule> {
         claims.clear();
         let Some(rule) = self.rule_of(login) else {
-            self.meet_no_rule(login, claims);
+            self.record_unmatched(login, claims);
             return None;
         };
         let locks = rule.locks(login, &self.former.guards);
-        if claims.meet(rule, true, from, "the rule denies this session") {
+        if claims.record_match(rule, true, from, "the rule denies this session") {
             match self.fence_list(rule, login) {
                 Some(list) => {
                     rule.claim_listed(list, from, claims);
                     rule.claim(login, &locks, (true, true), from, claims);
                 }
                 None => {
-                    let write = !(rule.read_only_without_token && rule.lets_read(login, &locks, from));
+                    let write = !(rule.read_only_without_token && rule.passes_as_read(login, &locks, from));
                     rule.claim(login, &locks, (write, self.skips_unnamed(rule)), from, claims);
                 }
             }
@@ -206,35 +219,36 @@ impl DatabaseRules {
         Some(rule)
     }
 
-    fn meet_no_rule(&self, login: &Login, claims: &mut Claims) {
+    fn record_unmatched(&self, login: &DatabaseLogin, claims: &mut RequestClaims) {
         let detail = match login.database.is_empty() {
             true => "no rule matches this login, which names no database",
             false => "no rule matches this database and user",
         };
         // A holder without a database could still write to `database.table`.
         if login.database.is_empty() && self.finds_token(login) {
-            claims.object(Objection::new(
-                Fault::Uncertain(Reason::UnmatchedWrite, detail),
+            claims.object(RuleObjection::new(
+                ObjectionKind::Uncertain(Reason::UnmatchedWrite, detail),
                 None,
             ));
         }
-        claims.meet_no_rule(self.unmatched(), true, detail);
+        claims.record_unmatched(self.unmatched(), true, detail);
     }
 
-    fn unmatched(&self) -> Unmatched {
-        Unmatched {
+    fn unmatched(&self) -> UnmatchedPolicies {
+        UnmatchedPolicies {
             reads: self.unmatched,
             writes: self.unmatched,
         }
     }
 
     /// Whether some enforcing rule would find a token in this login.
-    fn finds_token(&self, login: &Login) -> bool {
-        let enforces = |rule: &&DatabaseRule| rule.mode == super::Mode::Enforce || self.former.only_observes;
+    fn finds_token(&self, login: &DatabaseLogin) -> bool {
+        let enforces =
+            |rule: &&DatabaseRule| rule.mode == super::RuleMode::Enforce || self.former.only_observes;
         let mut enforcing = self.samples().filter(enforces);
         enforcing.any(|rule| {
-            login.said(Label::Tokens, Some(rule)) != FieldValue::Nothing
-                || rule.tokens(login).any(|token| token != Sent::Nothing)
+            login.label_value(LoginLabel::Tokens, Some(rule)) != RawFieldValue::Nothing
+                || rule.tokens(login).any(|token| token != RawToken::Nothing)
         })
     }
 
@@ -242,19 +256,20 @@ impl DatabaseRules {
     #[must_use]
     pub fn reads_tlvs(&self) -> bool {
         let mut fences = self.rules.iter().flat_map(|rule| &rule.fences);
-        fences
-            .any(|fence| fence.token.is_tlv() || matches!(&fence.resource, Naming::Client(by) if by.is_tlv()))
+        fences.any(|fence| {
+            fence.token.is_tlv() || matches!(&fence.resource, ResourceNaming::Client(by) if by.is_tlv())
+        })
     }
 
     /// Whether the PROXY header alone decides about every session.
     #[must_use]
     pub fn reads_only_tlvs(&self) -> bool {
         let is_blind = |fence: &DatabaseFence| match &fence.resource {
-            Naming::Template(text) => fence.token.is_tlv() && !text.contains('{'),
-            Naming::Client(by) => fence.token.is_tlv() && by.is_tlv(),
+            ResourceNaming::Template(text) => fence.token.is_tlv() && !text.contains('{'),
+            ResourceNaming::Client(by) => fence.token.is_tlv() && by.is_tlv(),
         };
         self.rules.first().is_some_and(|rule| {
-            rule.takes_all() && !rule.read_only_without_token && rule.fences.iter().all(is_blind)
+            rule.matches_all() && !rule.read_only_without_token && rule.fences.iter().all(is_blind)
         })
     }
 }
@@ -270,11 +285,11 @@ impl Deref for DatabaseRule {
 impl DatabaseRule {
     /// The user's name as the server gets it.
     #[must_use]
-    pub fn user_for_server(&self, login: &Login) -> String {
+    pub fn user_for_server(&self, login: &DatabaseLogin) -> String {
         self.user_without(login, |fence| fence.strip)
     }
 
-    fn user_without(&self, login: &Login, is_removed: impl Fn(&DatabaseFence) -> bool) -> String {
+    fn user_without(&self, login: &DatabaseLogin, is_removed: impl Fn(&DatabaseFence) -> bool) -> String {
         let fences = self
             .fences
             .iter()
@@ -283,7 +298,7 @@ impl DatabaseRule {
         patterns.fold(login.user.clone(), |user, pattern| pattern.remove_from(&user))
     }
 
-    fn matches(&self, login: &Login) -> bool {
+    fn matches(&self, login: &DatabaseLogin) -> bool {
         let plain = |name: &str| {
             if self.fold_case {
                 folded(name).collect()
@@ -306,45 +321,50 @@ impl DatabaseRule {
         patterns_in(database).nth(1).is_some()
     }
 
-    fn takes_all(&self) -> bool {
+    fn matches_all(&self) -> bool {
         self.database == "*" && self.user == "*"
     }
 
-    fn tokens<'a>(&self, login: &'a Login) -> impl Iterator<Item = Sent<'a>> {
+    fn tokens<'a>(&self, login: &'a DatabaseLogin) -> impl Iterator<Item = RawToken<'a>> {
         self.fences
             .iter()
             .enumerate()
             .map(|(index, fence)| match &login.renewed {
-                Some(token) if index == 0 => Sent::One(token.into()),
-                _ => fence.token.look(login),
+                Some(token) if index == 0 => RawToken::One(token.into()),
+                _ => fence.token.find_value(login),
             })
     }
 
     /// Whether the session would pass as a read without a claim: it has no tokens, or only those of other locks.
-    fn lets_read(&self, login: &Login, locks: &Locks<'_>, from: &Sender<'_>) -> bool {
-        let mut claims = Claims::default();
+    fn passes_as_read(
+        &self,
+        login: &DatabaseLogin,
+        locks: &ClientLocks<'_>,
+        from: &ClientIdentity<'_>,
+    ) -> bool {
+        let mut claims = RequestClaims::default();
         self.claim(login, locks, (false, false), from, &mut claims);
         claims.verdict() == Verdict::Pass
     }
 
     fn claim(
         &self,
-        login: &Login,
-        locks: &Locks<'_>,
+        login: &DatabaseLogin,
+        locks: &ClientLocks<'_>,
         (write, skips_unnamed): (bool, bool),
-        from: &Sender<'_>,
-        claims: &mut Claims,
+        from: &ClientIdentity<'_>,
+        claims: &mut RequestClaims,
     ) {
         for (index, (fence, sent)) in self.fences.iter().zip(self.tokens(login)).enumerate() {
-            if skips_unnamed && sent == Sent::Nothing && !locks.has_list() && fence.lacks_name(login) {
+            if skips_unnamed && sent == RawToken::Nothing && !locks.has_list() && fence.lacks_name(login) {
                 continue;
             }
-            let claim = Extracted {
+            let claim = ExtractedClaim {
                 rule: self,
                 fence: index,
                 format: fence.format,
                 max_step: fence.max_step,
-                token: locks.usual(&sent, fence.format),
+                token: locks.default_token(&sent, fence.format),
                 locks,
                 write,
                 from,
@@ -357,7 +377,7 @@ impl DatabaseRule {
 
     /// The names and tokens that this rule can read, even if it would refuse the session. Beside a list, only
     /// the present rule can say which token counts.
-    fn readable_claims(&self, login: &Login, locks: &Locks<'_>) -> Vec<FormerClaim> {
+    fn readable_claims(&self, login: &DatabaseLogin, locks: &ClientLocks<'_>) -> Vec<FormerClaim> {
         let fences = self.fences.iter().zip(self.tokens(login)).enumerate();
         let claims = fences.filter_map(|(index, (fence, sent))| {
             Some(FormerClaim {
@@ -371,14 +391,14 @@ impl DatabaseRule {
         claims.collect()
     }
 
-    fn resource(&self, fence: &DatabaseFence, login: &Login) -> Result<String, Fault> {
+    fn resource(&self, fence: &DatabaseFence, login: &DatabaseLogin) -> Result<String, ObjectionKind> {
         let mut name = match &fence.resource {
-            Naming::Template(text) => self.fill(text, login)?,
-            Naming::Client(source) => match source.look(login) {
-                Sent::Nothing => String::new(),
-                Sent::One(name) => String::from_utf8_lossy(&name).into_owned(),
-                Sent::Odd(_) => {
-                    return Err(Fault::Unreadable(
+            ResourceNaming::Template(text) => self.fill(text, login)?,
+            ResourceNaming::Client(source) => match source.find_value(login) {
+                RawToken::Nothing => String::new(),
+                RawToken::One(name) => String::from_utf8_lossy(&name).into_owned(),
+                RawToken::Odd(_) => {
+                    return Err(ObjectionKind::Unreadable(
                         Reason::BadRequest,
                         "the login names its resource twice",
                     ));
@@ -386,7 +406,7 @@ impl DatabaseRule {
             },
         };
         if name.is_empty() {
-            return Err(Fault::Unreadable(
+            return Err(ObjectionKind::Unreadable(
                 Reason::MissingToken,
                 "the client has named no resource",
             ));
@@ -397,43 +417,43 @@ impl DatabaseRule {
         Ok(name)
     }
 
-    fn fill(&self, template: &str, login: &Login) -> Result<String, Fault> {
+    fn fill(&self, template: &str, login: &DatabaseLogin) -> Result<String, ObjectionKind> {
         let parts = pieces(template).map(|piece| match piece {
-            Piece::Text(text) => Ok(text.to_owned()),
+            TemplatePiece::Text(text) => Ok(text.to_owned()),
             // With the token in it, each holder would have a resource of its own.
-            Piece::Hole("user") => Ok(self.user_without(login, |_| true)),
-            Piece::Hole(_) if login.database.is_empty() => Err(Fault::Unreadable(
+            TemplatePiece::Placeholder("user") => Ok(self.user_without(login, |_| true)),
+            TemplatePiece::Placeholder(_) if login.database.is_empty() => Err(ObjectionKind::Unreadable(
                 Reason::BadRequest,
                 "the rule needs a database, and the login names none",
             )),
-            Piece::Hole(_) => Ok(login.database.clone()),
+            TemplatePiece::Placeholder(_) => Ok(login.database.clone()),
         });
         parts.collect()
     }
 
-    fn shape(&self, resource: &Naming) -> Shape {
-        let Naming::Template(text) = resource else {
-            return Shape::new("{named by the client}", [ShapePart::Any]);
+    fn shape(&self, resource: &ResourceNaming) -> NameShape {
+        let ResourceNaming::Template(text) = resource else {
+            return NameShape::new("{named by the client}", [ShapePart::Any]);
         };
         let parts = pieces(text).map(|piece| match piece {
-            Piece::Text(text) => ShapePart::Text(text.into()),
-            Piece::Hole("database") if !self.database.contains('*') => {
+            TemplatePiece::Text(text) => ShapePart::Text(text.into()),
+            TemplatePiece::Placeholder("database") if !self.database.contains('*') => {
                 ShapePart::Text(self.database.as_str().into())
             }
-            Piece::Hole(_) => ShapePart::Any,
+            TemplatePiece::Placeholder(_) => ShapePart::Any,
         });
-        Shape::new(text, parts)
+        NameShape::new(text, parts)
     }
 }
 
-impl Naming {
+impl ResourceNaming {
     /// Reads a template.
     ///
     /// # Errors
     /// What is wrong, and how to write it.
-    pub fn template(text: &str) -> Result<Naming, String> {
+    pub fn template(text: &str) -> Result<ResourceNaming, String> {
         for piece in split(text)? {
-            if let Piece::Hole(name) = piece
+            if let TemplatePiece::Placeholder(name) = piece
                 && !matches!(name, "database" | "user")
             {
                 return Err(format!(
@@ -441,14 +461,14 @@ impl Naming {
                 ));
             }
         }
-        Ok(Naming::Template(text.to_owned()))
+        Ok(ResourceNaming::Template(text.to_owned()))
     }
 }
 
 impl LoginSource {
-    fn look<'a>(&self, login: &'a Login) -> Sent<'a> {
+    fn find_value<'a>(&self, login: &'a DatabaseLogin) -> RawToken<'a> {
         let found = match &self.field {
-            LoginField::User => Sent::One(login.user.as_bytes().into()),
+            LoginField::User => RawToken::One(login.user.as_bytes().into()),
             LoginField::Setting(name) => {
                 let named = login
                     .settings
@@ -465,7 +485,7 @@ impl LoginSource {
             ),
         };
         match (&self.pattern, found) {
-            (Some(pattern), Sent::One(value)) => pattern.take(value),
+            (Some(pattern), RawToken::One(value)) => pattern.find_in(value),
             (_, found) => found,
         }
     }
@@ -483,7 +503,7 @@ fn patterns_in(database: &str) -> impl Iterator<Item = &str> {
     database.split('\0')
 }
 
-fn pieces(template: &str) -> impl Iterator<Item = Piece<'_>> {
+fn pieces(template: &str) -> impl Iterator<Item = TemplatePiece<'_>> {
     split(template)
         .expect("the configuration has checked the template")
         .into_iter()

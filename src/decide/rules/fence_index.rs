@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
-use super::index::{Demands, Field, Index, Seen};
-use super::{Mode, Shape};
+use super::index::{IndexField, IndexValue, RuleConstraints, RuleIndex};
+use super::{NameShape, RuleMode};
 use crate::base::TokenFormat;
 
 /// One fence of a rule of any protocol.
 #[derive(Clone, Debug)]
-pub struct Fenced {
+pub struct FenceSummary {
     /// The rule's name.
     pub rule: Arc<str>,
     /// The rule's mode.
-    pub mode: Mode,
+    pub mode: RuleMode,
     /// The names that the fence can give to resources.
-    pub shape: Shape,
+    pub shape: NameShape,
     /// How the tokens are written.
     pub format: TokenFormat,
     /// Whether names that differ only in letter case are the same.
@@ -24,39 +24,39 @@ pub struct Fenced {
 /// A list of fences with an index of their names.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FenceIndex {
-    fences: Vec<Fenced>,
-    index: Index,
+    fences: Vec<FenceSummary>,
+    index: RuleIndex,
 }
 
 impl FenceIndex {
-    pub(crate) fn of(fences: impl IntoIterator<Item = Fenced>) -> FenceIndex {
-        let fences: Vec<Fenced> = fences.into_iter().collect();
-        let demands: Vec<Demands> = fences.iter().map(|fence| demands(&fence.shape)).collect();
+    pub(crate) fn of(fences: impl IntoIterator<Item = FenceSummary>) -> FenceIndex {
+        let fences: Vec<FenceSummary> = fences.into_iter().collect();
+        let constraints: Vec<RuleConstraints> = fences.iter().map(|fence| demands(&fence.shape)).collect();
         FenceIndex {
-            index: Index::new(&demands),
+            index: RuleIndex::new(&constraints),
             fences,
         }
     }
 
-    pub(super) fn all(&self) -> &[Fenced] {
+    pub(super) fn all(&self) -> &[FenceSummary] {
         &self.fences
     }
 
     /// The first fence that could give one of the names of `other`, and its place in the list.
-    pub(crate) fn first_like(&self, other: &Fenced) -> Option<(usize, &Fenced)> {
-        self.first_like_with(other, |_| true)
+    pub(crate) fn first_overlapping(&self, other: &FenceSummary) -> Option<(usize, &FenceSummary)> {
+        self.first_overlapping_with(other, |_| true)
     }
 
     /// The same among the fences for which `counts` is true.
-    pub(crate) fn first_like_with(
+    pub(crate) fn first_overlapping_with(
         &self,
-        other: &Fenced,
-        counts: impl Fn(&Fenced) -> bool,
-    ) -> Option<(usize, &Fenced)> {
+        other: &FenceSummary,
+        counts: impl Fn(&FenceSummary) -> bool,
+    ) -> Option<(usize, &FenceSummary)> {
         if self.fences.is_empty() {
             return None;
         }
-        let at = self.index.first_meeting(&demands(&other.shape), |at| {
+        let at = self.index.first_overlapping(&demands(&other.shape), |at| {
             let fence = &self.fences[at];
             fence
                 .shape
@@ -67,20 +67,23 @@ impl FenceIndex {
     }
 
     /// The first fence that could give this name.
-    pub(super) fn first_naming(&self, resource: &str) -> Option<&Fenced> {
-        let see = |field: &Field| match field {
-            Field::Part(index) => resource.split('/').nth(*index).map_or(Seen::Absent, Seen::folded),
-            _ => Seen::folded(resource),
+    pub(super) fn first_naming(&self, resource: &str) -> Option<&FenceSummary> {
+        let value_of = |field: &IndexField| match field {
+            IndexField::Part(index) => resource
+                .split('/')
+                .nth(*index)
+                .map_or(IndexValue::Absent, IndexValue::folded),
+            _ => IndexValue::folded(resource),
         };
         let names = |at: usize| {
             self.fences[at]
                 .shape
                 .could_name(resource, self.fences[at].fold_case)
         };
-        self.index.first(see, names).map(|at| &self.fences[at])
+        self.index.first(value_of, names).map(|at| &self.fences[at])
     }
 }
 
-fn demands(shape: &Shape) -> Demands {
-    Demands::in_parts(&shape.sketch(), b'/')
+fn demands(shape: &NameShape) -> RuleConstraints {
+    RuleConstraints::in_parts(&shape.sketch(), b'/')
 }

@@ -7,38 +7,38 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{FenceIndex, Fenced, Mode, NamePattern};
+use super::{FenceIndex, FenceSummary, NamePattern, RuleMode};
 use crate::base::TokenFormat;
 
 /// A part of the name of each resource that `fencegate verify` makes for a rule with `scope: transaction`.
-pub(crate) const OF_VERIFY: &str = "fencegate-verify-";
+pub(crate) const VERIFY_INFIX: &str = "fencegate-verify-";
 
 /// What the rules of one configuration say about forgetting.
 #[derive(Debug, Default)]
-pub(crate) struct Forgetting {
+pub(crate) struct ForgetPolicy {
     /// The narrowest pattern comes first.
-    passing: Vec<Passing>,
+    expiring: Vec<ExpiringFence>,
     /// The fences whose marks stay, as far as they could name a passing resource.
-    lasting: FenceIndex,
+    permanent: FenceIndex,
 }
 
-impl PartialEq for Forgetting {
-    fn eq(&self, other: &Forgetting) -> bool {
-        let patterns = |rules: &Forgetting| {
+impl PartialEq for ForgetPolicy {
+    fn eq(&self, other: &ForgetPolicy) -> bool {
+        let patterns = |rules: &ForgetPolicy| {
             rules
-                .lasting
+                .permanent
                 .all()
                 .iter()
                 .map(NamePattern::of_fence)
                 .collect::<Vec<_>>()
         };
-        self.passing == other.passing && patterns(self) == patterns(other)
+        self.expiring == other.expiring && patterns(self) == patterns(other)
     }
 }
 
 /// A fence whose marks go.
 #[derive(PartialEq, Debug)]
-struct Passing {
+struct ExpiringFence {
     pattern: NamePattern,
     format: TokenFormat,
     after: Duration,
@@ -47,7 +47,7 @@ struct Passing {
 
 /// How one mark goes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Expiry<'f> {
+pub(crate) struct MarkExpiry<'f> {
     /// The pattern of the floor that rises.
     pub(crate) pattern: &'f NamePattern,
     pub(crate) format: TokenFormat,
@@ -56,35 +56,35 @@ pub(crate) struct Expiry<'f> {
     pub(crate) max_step: Option<u64>,
 }
 
-impl Forgetting {
+impl ForgetPolicy {
     /// Rules that only observe have no durable marks, so they don't count.
-    pub(crate) fn of(fences: impl IntoIterator<Item = Fenced>) -> Forgetting {
-        let enforced = fences.into_iter().filter(|fence| fence.mode == Mode::Enforce);
-        let (going, mut lasting): (Vec<_>, Vec<_>) =
+    pub(crate) fn of(fences: impl IntoIterator<Item = FenceSummary>) -> ForgetPolicy {
+        let enforced = fences.into_iter().filter(|fence| fence.mode == RuleMode::Enforce);
+        let (expiring_fences, mut permanent): (Vec<_>, Vec<_>) =
             enforced.partition(|fence| fence.shape.forget_after.is_some());
-        let mut passing: Vec<Passing> = going.iter().filter_map(Passing::of).collect();
-        passing.sort_by_key(|passing| Reverse(passing.pattern.fixed_bytes()));
-        let going = FenceIndex::of(going);
-        lasting.retain(|fence| going.first_like(fence).is_some());
-        Forgetting {
-            passing,
-            lasting: FenceIndex::of(lasting),
+        let mut expiring: Vec<ExpiringFence> = expiring_fences.iter().filter_map(ExpiringFence::of).collect();
+        expiring.sort_by_key(|expiring| Reverse(expiring.pattern.fixed_bytes()));
+        let expiring_fences = FenceIndex::of(expiring_fences);
+        permanent.retain(|fence| expiring_fences.first_overlapping(fence).is_some());
+        ForgetPolicy {
+            expiring,
+            permanent: FenceIndex::of(permanent),
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.passing.is_empty()
+        self.expiring.is_empty()
     }
 
     /// Each `forget_after` once.
     pub(crate) fn durations(&self) -> BTreeSet<Duration> {
-        self.passing.iter().map(|one| one.after).collect()
+        self.expiring.iter().map(|one| one.after).collect()
     }
 
     /// Each passing resource starts with exactly one of these. With `after`, each one that goes after this time.
     pub(crate) fn prefixes(&self, after: Option<Duration>) -> Vec<&str> {
         let chosen = self
-            .passing
+            .expiring
             .iter()
             .filter(|one| after.is_none_or(|after| after == one.after));
         let mut prefixes: Vec<&str> = chosen.map(|one| one.pattern.prefix()).collect();
@@ -94,29 +94,29 @@ impl Forgetting {
     }
 
     /// `None` if the mark of this resource stays. `format` is that of the mark.
-    pub(crate) fn fate(&self, resource: &str, format: TokenFormat) -> Option<Expiry<'_>> {
+    pub(crate) fn expiry_of(&self, resource: &str, format: TokenFormat) -> Option<MarkExpiry<'_>> {
         // `verify` may have got another lock service than the real holders, so its tokens must not lift a floor.
-        if resource.contains(OF_VERIFY) {
+        if resource.contains(VERIFY_INFIX) {
             return None;
         }
-        let fits = |one: &&Passing| one.format.same_kind(format) && one.pattern.fits(resource);
-        let mut fitting = self.passing.iter().filter(fits);
+        let fits = |one: &&ExpiringFence| one.format.same_kind(format) && one.pattern.fits(resource);
+        let mut fitting = self.expiring.iter().filter(fits);
         let first = fitting.next()?;
-        let of_first = Expiry {
+        let of_first = MarkExpiry {
             pattern: &first.pattern,
             format: first.format,
             after: first.after,
             max_step: first.max_step,
         };
-        let is_lasting = self.lasting.first_naming(resource).is_some();
-        (!is_lasting).then(|| fitting.fold(of_first, Expiry::with))
+        let is_permanent = self.permanent.first_naming(resource).is_some();
+        (!is_permanent).then(|| fitting.fold(of_first, MarkExpiry::merged_with))
     }
 }
 
-impl<'f> Expiry<'f> {
+impl<'f> MarkExpiry<'f> {
     /// If this fence can name the resource too.
-    fn with(self, other: &Passing) -> Expiry<'f> {
-        Expiry {
+    fn merged_with(self, other: &ExpiringFence) -> MarkExpiry<'f> {
+        MarkExpiry {
             after: self.after.max(other.after),
             max_step: self
                 .max_step
@@ -127,9 +127,9 @@ impl<'f> Expiry<'f> {
     }
 }
 
-impl Passing {
-    fn of(fence: &Fenced) -> Option<Passing> {
-        Some(Passing {
+impl ExpiringFence {
+    fn of(fence: &FenceSummary) -> Option<ExpiringFence> {
+        Some(ExpiringFence {
             after: fence.shape.forget_after?,
             pattern: NamePattern::of_fence(fence),
             format: fence.format,
@@ -142,15 +142,15 @@ impl Passing {
 mod tests {
     use std::time::Duration;
 
-    use super::{Fenced, Forgetting, Mode, TokenFormat};
-    use crate::decide::rules::{Shape, ShapePart};
+    use super::{FenceSummary, ForgetPolicy, RuleMode, TokenFormat};
+    use crate::decide::rules::{NameShape, ShapePart};
 
-    fn fence(prefix: &str, seconds: Option<u64>) -> Fenced {
-        let mut shape = Shape::new(prefix, [ShapePart::Text(prefix.into()), ShapePart::Any]);
+    fn fence(prefix: &str, seconds: Option<u64>) -> FenceSummary {
+        let mut shape = NameShape::new(prefix, [ShapePart::Text(prefix.into()), ShapePart::Any]);
         shape.forget_after = seconds.map(Duration::from_secs);
-        Fenced {
+        FenceSummary {
             rule: "r".into(),
-            mode: Mode::Enforce,
+            mode: RuleMode::Enforce,
             shape,
             format: TokenFormat::Integer,
             fold_case: true,
@@ -159,9 +159,9 @@ mod tests {
 
     #[test]
     fn the_narrowest_pattern_and_the_longest_time_count_and_one_rule_can_keep_a_mark() {
-        let rules = Forgetting::of([fence("A", Some(9)), fence("Ab", Some(5)), fence("ac", None)]);
+        let rules = ForgetPolicy::of([fence("A", Some(9)), fence("Ab", Some(5)), fence("ac", None)]);
         let fate = |name, format| {
-            let fate = rules.fate(name, format)?;
+            let fate = rules.expiry_of(name, format)?;
             Some((fate.pattern.as_str(), fate.after.as_secs()))
         };
         assert_eq!(fate("ab1", TokenFormat::Hex), Some(("ab**", 9)));

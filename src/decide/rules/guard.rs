@@ -3,25 +3,25 @@
 use regex::Regex;
 use smallvec::SmallVec;
 
-use super::pieces::{Piece, split};
-use super::{Shape, ShapePart};
+use super::template_syntax::{TemplatePiece, split};
+use super::{NameShape, ShapePart};
 
 /// Gives the name of a resource's lock. Several resources may have the same lock.
 #[derive(Clone, Debug)]
 pub struct LockNames {
-    resources: Resources,
-    lock: Box<[Part]>,
+    resources: ResourceMatcher,
+    lock: Box<[LockNamePart]>,
     /// The text with which the names of all these locks begin.
     pub prefix: String,
     /// The names of the resources.
-    pub shape: Shape,
+    pub shape: NameShape,
     /// A write must name its lock.
     pub(crate) is_required: bool,
 }
 
 /// Finds the parts of a resource's name.
 #[derive(Clone, Debug)]
-enum Resources {
+enum ResourceMatcher {
     /// The fixed texts before, between and after the parts. Each part but the last ends at a slash.
     Between(Box<[String]>),
     /// Slower, and for all other templates.
@@ -30,30 +30,30 @@ enum Resources {
 
 /// A part of a lock's name.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Part {
+enum LockNamePart {
     Text(Box<str>),
     /// The part of the resource's name with this index.
-    Taken(usize),
+    Captured(usize),
 }
 
 /// All entries of `locks`. No two of them guard the same resource.
 #[derive(PartialEq, Debug, Default)]
-pub(crate) struct Guards(Vec<LockNames>);
+pub(crate) struct LockMappings(Vec<LockNames>);
 
 /// The lock of one resource.
 #[derive(Debug)]
-pub(super) struct Guard<'a> {
-    lock: &'a [Part],
-    taken: Taken<'a>,
+pub(super) struct ResourceLock<'a> {
+    lock: &'a [LockNamePart],
+    captures: ResourceParts<'a>,
 }
 
-type Taken<'a> = SmallVec<[&'a str; 4]>;
+type ResourceParts<'a> = SmallVec<[&'a str; 4]>;
 
-impl Guards {
-    pub(super) const NONE: &'static Guards = &Guards(Vec::new());
+impl LockMappings {
+    pub(super) const NONE: &'static LockMappings = &LockMappings(Vec::new());
 
-    pub(crate) fn new(entries: impl IntoIterator<Item = LockNames>) -> Guards {
-        Guards(entries.into_iter().collect())
+    pub(crate) fn new(entries: impl IntoIterator<Item = LockNames>) -> LockMappings {
+        LockMappings(entries.into_iter().collect())
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -79,17 +79,17 @@ impl Guards {
     }
 
     #[inline]
-    pub(super) fn of<'a>(&'a self, resource: &'a str) -> Option<Guard<'a>> {
+    pub(super) fn of<'a>(&'a self, resource: &'a str) -> Option<ResourceLock<'a>> {
         self.0.iter().find_map(|names| names.of(resource))
     }
 }
 
-impl Guard<'_> {
+impl ResourceLock<'_> {
     /// The texts that make up the lock's name.
     pub(super) fn parts(&self) -> impl Iterator<Item = &str> {
         self.lock.iter().map(|part| match part {
-            Part::Text(text) => &**text,
-            Part::Taken(index) => self.taken[*index],
+            LockNamePart::Text(text) => &**text,
+            LockNamePart::Captured(index) => self.captures[*index],
         })
     }
 
@@ -106,11 +106,11 @@ impl Guard<'_> {
     }
 }
 
-impl Resources {
-    fn new(texts: Vec<String>) -> Result<Resources, String> {
+impl ResourceMatcher {
+    fn new(texts: Vec<String>) -> Result<ResourceMatcher, String> {
         let between = texts.get(1..texts.len() - 1).unwrap_or_default();
         if between.iter().all(|text| text.starts_with('/')) {
-            return Ok(Resources::Between(texts.into()));
+            return Ok(ResourceMatcher::Between(texts.into()));
         }
         let escaped: Vec<String> = texts.iter().map(|text| regex::escape(text)).collect();
         let (front, last) = (
@@ -118,31 +118,31 @@ impl Resources {
             &escaped[texts.len() - 1],
         );
         let expression = Regex::new(&format!("(?s)^{front}(.+){last}$"));
-        Ok(Resources::Expression(
+        Ok(ResourceMatcher::Expression(
             expression.map_err(|error| error.to_string())?,
         ))
     }
 
     #[inline]
-    fn take<'r>(&self, resource: &'r str) -> Option<Taken<'r>> {
+    fn capture<'r>(&self, resource: &'r str) -> Option<ResourceParts<'r>> {
         let texts = match self {
-            Resources::Between(texts) => texts,
-            Resources::Expression(expression) => {
+            ResourceMatcher::Between(texts) => texts,
+            ResourceMatcher::Expression(expression) => {
                 let found = expression.captures(resource)?;
                 return found.iter().skip(1).map(|part| Some(part?.as_str())).collect();
             }
         };
-        let (mut rest, mut taken) = (resource.strip_prefix(&texts[0])?, Taken::new());
+        let (mut rest, mut captures) = (resource.strip_prefix(&texts[0])?, ResourceParts::new());
         let Some((last, between)) = texts[1..].split_last() else {
-            return rest.is_empty().then_some(taken);
+            return rest.is_empty().then_some(captures);
         };
         for text in between {
             let (part, after) = rest.split_at(rest.find('/').filter(|at| *at > 0)?);
-            taken.push(part);
+            captures.push(part);
             rest = after.strip_prefix(text)?;
         }
-        taken.push(rest.strip_suffix(last).filter(|part| !part.is_empty())?);
-        Some(taken)
+        captures.push(rest.strip_suffix(last).filter(|part| !part.is_empty())?);
+        Some(captures)
     }
 }
 
@@ -155,11 +155,11 @@ impl LockNames {
         let (mut names, mut parts, mut texts) = (Vec::new(), Vec::new(), vec![String::new()]);
         for piece in split(resource)? {
             parts.push(match piece {
-                Piece::Text(text) => {
+                TemplatePiece::Text(text) => {
                     texts[names.len()] += text;
                     ShapePart::Text(text.into())
                 }
-                Piece::Hole(name) => {
+                TemplatePiece::Placeholder(name) => {
                     names.push(name.trim_start_matches('*'));
                     texts.push(String::new());
                     match names.len() == resource.matches('{').count() {
@@ -170,17 +170,17 @@ impl LockNames {
             });
         }
         let filled = split(lock)?.into_iter().map(|piece| match piece {
-            Piece::Text(text) => Ok(Part::Text(text.into())),
-            Piece::Hole(name) => match names.iter().position(|known| *known == name.trim_start_matches('*')) {
-                Some(at) => Ok(Part::Taken(at)),
+            TemplatePiece::Text(text) => Ok(LockNamePart::Text(text.into())),
+            TemplatePiece::Placeholder(name) => match names.iter().position(|known| *known == name.trim_start_matches('*')) {
+                Some(at) => Ok(LockNamePart::Captured(at)),
                 None => Err(format!("{{{name}}} must also be in the resource {resource:?}, because a resource has only one lock")),
             },
         });
         Ok(LockNames {
-            resources: Resources::new(texts)?,
+            resources: ResourceMatcher::new(texts)?,
             lock: filled.collect::<Result<_, _>>()?,
             prefix: lock.split('{').next().unwrap_or_default().to_owned(),
-            shape: Shape::new(resource, parts),
+            shape: NameShape::new(resource, parts),
             is_required: false,
         })
     }
@@ -201,16 +201,16 @@ impl LockNames {
     }
 
     #[inline]
-    fn of<'a>(&'a self, resource: &'a str) -> Option<Guard<'a>> {
-        Some(Guard {
+    fn of<'a>(&'a self, resource: &'a str) -> Option<ResourceLock<'a>> {
+        Some(ResourceLock {
             lock: &self.lock,
-            taken: self.resources.take(resource)?,
+            captures: self.resources.capture(resource)?,
         })
     }
 
     /// Whether all resources have the same lock. `prefix` is then its whole name.
     pub(crate) fn is_one_lock(&self) -> bool {
-        self.lock.iter().all(|part| matches!(part, Part::Text(_)))
+        self.lock.iter().all(|part| matches!(part, LockNamePart::Text(_)))
     }
 
     /// The text with which the names of all these resources begin.

@@ -6,10 +6,11 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
 
 mod allow;
+mod client_locks;
 pub mod database;
 mod fence_index;
 mod fold;
-mod foreign;
+mod foreign_syntax;
 mod forgetting;
 mod former;
 mod glob;
@@ -17,22 +18,21 @@ mod guard;
 mod http;
 mod id_type;
 mod index;
-mod kinds;
 mod list_options;
-mod miss;
 mod name_pattern;
-mod named;
+mod near_miss;
 mod overlap;
-mod pieces;
+mod raw_token;
 pub mod redis;
 mod rename;
 mod scope;
 mod scratch;
-mod sent;
 mod shadow;
 mod shape;
 mod shortcuts;
 mod tcp;
+mod template_syntax;
+mod token_kinds;
 mod url;
 pub(crate) mod verdict;
 
@@ -40,56 +40,59 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use self::allow::{Allow, CertPattern, Sender};
+pub use self::allow::{CertPattern, ClientAllowlist, ClientIdentity};
+pub(crate) use self::client_locks::{
+    BY_LOCK, ClientLocks, LIST_BYTES_MAX, LOCKS_MAX, RawFieldValue, changes_locks,
+};
 pub(crate) use self::fence_index::FenceIndex;
-pub use self::fence_index::Fenced;
-pub(crate) use self::foreign::{Syntax, warning_about_glob};
-pub(crate) use self::forgetting::{Expiry, Forgetting, OF_VERIFY};
+pub use self::fence_index::FenceSummary;
+pub(crate) use self::foreign_syntax::{PatternKind, warning_about_glob};
+pub(crate) use self::forgetting::{ForgetPolicy, MarkExpiry, VERIFY_INFIX};
 pub(crate) use self::former::take_over_all;
-pub use self::former::{Former, take_over};
+pub use self::former::{FormerRules, take_over};
 pub use self::guard::LockNames;
-pub(crate) use self::guard::{Guards, NAME_BYTES_MAX};
+pub(crate) use self::guard::{LockMappings, NAME_BYTES_MAX};
 pub(crate) use self::http::{
-    AddedTerms, BodyCondition, Content, IdSource, Judged, NamedCapture, PathFrom, check_capture_name,
+    BodyCondition, ExtraRuleTerms, IdSource, NamedCapture, PathFrom, RequestContent, S3Extraction,
+    check_capture_name,
 };
 pub use self::http::{
-    Carrier, Conditions, Denial, FenceRule, HostPattern, Judgement, Pattern, Request, Rule, RuleSet,
-    SAFE_METHODS, Template, TokenSource, Tried, ValuePattern, is_field_name, why,
+    HeadMatch, HostPattern, HttpDenial, HttpFence, HttpRule, HttpRuleInput, HttpRules, HttpTokenCarrier,
+    HttpVerdict, PathPattern, RequestConditions, ResourceTemplate, SAFE_METHODS, TokenSource, ValuePattern,
+    is_field_name, why,
 };
 pub(crate) use self::id_type::IdType;
-pub use self::index::Demands;
-pub use self::kinds::{Kinds, Misfits};
-pub(crate) use self::list_options::ListOptions;
-pub(crate) use self::miss::Miss;
+pub use self::index::RuleConstraints;
+pub(crate) use self::list_options::HttpRuleOptions;
 pub(crate) use self::name_pattern::NamePattern;
-pub(crate) use self::named::{BY_LOCK, FieldValue, LIST_BYTES_MAX, LOCKS_MAX, Locks, changes_locks};
-pub use self::overlap::Renaming;
+pub(crate) use self::near_miss::NearMiss;
+pub use self::overlap::RenameEffect;
 pub(crate) use self::overlap::{covered, earlier_overlaps};
-pub(crate) use self::rename::Rename;
-pub use self::scope::Scope;
-pub use self::scratch::{Claim, Scratch, Unfit};
-pub use self::sent::{Sent, TokenPattern};
-pub(crate) use self::shadow::Shadow;
-pub use self::shape::{Shape, ShapePart};
-pub use self::tcp::{Opening, TcpFence, TcpResource, TcpRule, TcpToken};
-pub use self::url::{domains::Domains, path::Paths};
+pub use self::raw_token::{RawToken, TokenPattern};
+pub(crate) use self::rename::FenceRename;
+pub use self::scope::TokenScope;
+pub use self::scratch::{InvalidClaims, RuleScratch, TokenClaim};
+pub(crate) use self::shadow::ShadowingRules;
+pub use self::shape::{NameShape, ShapePart};
+pub use self::tcp::{SessionOpening, TcpFence, TcpResource, TcpRule, TcpToken};
+pub use self::token_kinds::{IncomparableMarks, TokenKinds};
+pub use self::url::{domains::S3Domains, path::PathStrictness};
 use crate::base::TokenFormat;
-
-// The name that the first release had for it.
-pub use Denial as Refusal;
+#[doc(hidden)]
+pub use crate::released::names::decide::rules::*;
 
 /// What happens to requests that no rule takes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Unmatched {
+pub struct UnmatchedPolicies {
     /// The policy for reads.
-    pub reads: Policy,
+    pub reads: UnmatchedPolicy,
     /// The policy for writes.
-    pub writes: Policy,
+    pub writes: UnmatchedPolicy,
 }
 
 /// What happens to a request that no rule takes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Policy {
+pub enum UnmatchedPolicy {
     /// It goes through without a fence.
     Pass,
     /// It is refused.
@@ -104,18 +107,18 @@ pub struct RuleTerms {
     /// The place among the listener's rules, from 0.
     pub index: usize,
     /// Whether the rule compares tokens or refuses all writes.
-    pub action: Action,
+    pub action: RuleAction,
     /// Which clients may present tokens; `None` for all.
-    pub allow: Option<Allow>,
+    pub allow: Option<ClientAllowlist>,
     /// The gate logs in for its clients, so the backend refuses none of them. Then `allow` also holds for
     /// requests without a token, and if the rule only observes.
     pub lends_credentials: bool,
     /// What happens to writes without a token.
-    pub missing: Missing,
+    pub missing: MissingTokenPolicy,
     /// Whether the rule refuses requests, or only counts what it would refuse.
-    pub mode: Mode,
+    pub mode: RuleMode,
     /// What happens to reads that carry a token.
-    pub reads: Reads,
+    pub reads: ReadPolicy,
     /// How long a request may wait for older writes.
     pub drain_timeout: Duration,
     /// Whether names that differ only in letter case are the same.
@@ -125,12 +128,17 @@ pub struct RuleTerms {
 impl RuleTerms {
     /// Whether the rule compares tokens with the durable marks.
     fn enforces(&self) -> bool {
-        self.action == Action::Fence && self.mode == Mode::Enforce
+        self.action == RuleAction::Fence && self.mode == RuleMode::Enforce
     }
 
-    fn fenced(&self, mut shape: Shape, format: TokenFormat, max_step: Option<u64>) -> Fenced {
+    fn fence_summary(
+        &self,
+        mut shape: NameShape,
+        format: TokenFormat,
+        max_step: Option<u64>,
+    ) -> FenceSummary {
         shape.max_step = max_step;
-        Fenced {
+        FenceSummary {
             rule: Arc::clone(&self.name),
             mode: self.mode,
             shape,
@@ -143,12 +151,12 @@ impl RuleTerms {
 /// One rule, of any protocol.
 pub trait AnyRule: Deref<Target = RuleTerms> {
     /// The fences, for comparisons with other rules.
-    fn fences(&self) -> impl Iterator<Item = Fenced>;
+    fn fences(&self) -> impl Iterator<Item = FenceSummary>;
 
     /// Whether `later` can never match, because this rule takes or refuses all of its requests.
     fn covers(&self, later: &Self) -> bool;
 
-    /// Whether the rule has `action: pass`. It then has [`Action::Fence`], but no fence.
+    /// Whether the rule has `action: pass`. It then has [`RuleAction::Fence`], but no fence.
     #[doc(hidden)]
     fn passes(&self) -> bool {
         false
@@ -161,8 +169,8 @@ pub trait AnyRule: Deref<Target = RuleTerms> {
 
     /// What a request must have, so that this rule can take it. With this, a long list of rules needs no
     /// comparison of each rule with each other.
-    fn demands(&self) -> Demands {
-        Demands::default()
+    fn demands(&self) -> RuleConstraints {
+        RuleConstraints::default()
     }
 
     /// Two rules with an equal naming give a request the same resources.
@@ -176,7 +184,7 @@ pub trait AnyRule: Deref<Target = RuleTerms> {
 }
 
 /// The rules of one listener, of any protocol.
-pub trait Rules: Sized {
+pub trait RuleList: Sized {
     /// What all protocols know of each rule, in order.
     fn terms(&self) -> impl Iterator<Item = &RuleTerms>;
 
@@ -192,26 +200,26 @@ pub trait Rules: Sized {
     }
 
     /// The rules of earlier configurations that gave requests other names.
-    fn former(&self) -> &Former<Self>;
+    fn former(&self) -> &FormerRules<Self>;
 
     /// What these rules do with the requests that the rules `before` fenced.
-    fn renaming(&self, before: &Self) -> Renaming;
+    fn renaming(&self, before: &Self) -> RenameEffect;
 
     /// Which fences may get the requests of which fences of `before`, under other names.
     #[doc(hidden)]
-    fn renamed_fences(&self, _before: &Self) -> Vec<Rename> {
+    fn renamed_fences(&self, _before: &Self) -> Vec<FenceRename> {
         Vec::new()
     }
 
     /// Whether these rules could stop a write that the rules `before` let through.
     fn is_stricter_than(&self, _before: &Self) -> bool {
-        self.terms().any(|rule| rule.mode == Mode::Enforce)
+        self.terms().any(|rule| rule.mode == RuleMode::Enforce)
     }
 }
 
 /// What a rule does with writes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub enum Action {
+pub enum RuleAction {
     /// It compares their tokens.
     #[default]
     Fence,
@@ -221,7 +229,7 @@ pub enum Action {
 
 /// What happens to a write without a token.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub enum Missing {
+pub enum MissingTokenPolicy {
     /// It is refused.
     #[default]
     Deny,
@@ -233,7 +241,7 @@ pub enum Missing {
 
 /// Whether a rule refuses requests.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub enum Mode {
+pub enum RuleMode {
     /// It does.
     #[default]
     Enforce,
@@ -241,20 +249,20 @@ pub enum Mode {
     Observe,
 }
 
-impl Mode {
+impl RuleMode {
     /// The word in the configuration and in metrics.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
-            Mode::Enforce => "enforce",
-            Mode::Observe => "observe",
+            RuleMode::Enforce => "enforce",
+            RuleMode::Observe => "observe",
         }
     }
 }
 
 /// What happens to reads that carry a token.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub enum Reads {
+pub enum ReadPolicy {
     /// Their tokens are compared, and can raise the mark.
     #[default]
     Raise,

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::{Fenced, Shape, ShapePart};
+use super::{FenceSummary, NameShape, ShapePart};
 
 /// A set of resource names.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -18,7 +18,7 @@ pub(crate) struct NamePattern {
 
 impl NamePattern {
     /// The pattern for at least the names that this fence can give.
-    pub(crate) fn of_fence(fence: &Fenced) -> NamePattern {
+    pub(crate) fn of_fence(fence: &FenceSummary) -> NamePattern {
         NamePattern::of(fence.shape.parts(fence.fold_case))
     }
 
@@ -63,8 +63,8 @@ impl NamePattern {
         &self.text
     }
 
-    pub(crate) fn shape(&self) -> Shape {
-        Shape::new(&self.text, self.parts.iter().cloned())
+    pub(crate) fn shape(&self) -> NameShape {
+        NameShape::new(&self.text, self.parts.iter().cloned())
     }
 
     /// Names that stand for the whole set, with and without a slash for `**`. No template has a NUL in its text.
@@ -139,7 +139,7 @@ impl fmt::Display for NamePattern {
 #[cfg(test)]
 mod tests {
     use super::NamePattern;
-    use crate::decide::rules::Shape;
+    use crate::decide::rules::NameShape;
 
     /// All texts of up to `len` of these pieces.
     fn texts(pieces: &[&str], len: usize) -> Vec<String> {
@@ -159,7 +159,7 @@ mod tests {
         let names = texts(&["a", "/", "*", "ß"], 4);
         let patterns = texts(&["a", "/", "*", r"\*", "ß"], 4);
         for pattern in patterns.iter().filter_map(|text| NamePattern::parse(text)) {
-            let shape = Shape::new("", pattern.parts.iter().cloned());
+            let shape = NameShape::new("", pattern.parts.iter().cloned());
             for name in &names {
                 assert_eq!(
                     pattern.fits(name),

@@ -4,19 +4,19 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use super::index::{Demands, Index};
-use super::{Action, AnyRule, Mode, Policy, Rename};
+use super::index::{RuleConstraints, RuleIndex};
+use super::{AnyRule, FenceRename, RuleAction, RuleMode, UnmatchedPolicy};
 
 /// What a list of rules does with the requests of an earlier list.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Comparison {
-    pub(super) renaming: Renaming,
+pub(super) struct RulesComparison {
+    pub(super) renaming: RenameEffect,
     pub(super) is_stricter: bool,
 }
 
 /// What new rules do with the requests that earlier rules fenced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Renaming {
+pub enum RenameEffect {
     /// They fence all of them under the same names.
     Same,
     /// They may fence only some of them. A later configuration could fence the others under new names.
@@ -26,15 +26,15 @@ pub enum Renaming {
 }
 
 /// A list of rules with its index.
-struct Indexed<'r, R> {
+struct IndexedRules<'r, R> {
     rules: &'r [R],
-    demands: Vec<Demands>,
-    index: Index,
+    constraints: Vec<RuleConstraints>,
+    index: RuleIndex,
 }
 
 /// One of two lists of rules for the same requests.
-struct Side<'r, R> {
-    list: Indexed<'r, R>,
+struct ComparisonSide<'r, R> {
+    list: IndexedRules<'r, R>,
     /// For each rule, the first rule of the other list that covers it. No request of the rule gets past that one.
     covers: Vec<Option<usize>>,
     /// For each place, the highest of the covers up to there.
@@ -47,21 +47,24 @@ const NEAR_MAX: usize = 64;
 
 /// Each rule that can never match, with the rule before it that takes all of its requests.
 pub(crate) fn covered<R: AnyRule>(rules: &[R]) -> Vec<(&R, &R)> {
-    let list = Indexed::new(rules);
+    let list = IndexedRules::new(rules);
     let found = rules.iter().enumerate().filter_map(|(at, rule)| {
         let covers = |first: usize| first < at && rules[first].covers(rule);
-        Some((rule, &rules[list.index.first_cover(&list.demands[at], covers)?]))
+        Some((
+            rule,
+            &rules[list.index.first_cover(&list.constraints[at], covers)?],
+        ))
     });
     found.collect()
 }
 
 /// For each rule, up to `most` of the rules before it that may share requests with it, in order.
 pub(crate) fn earlier_overlaps<R: AnyRule>(rules: &[R], most: usize) -> impl Iterator<Item = Vec<&R>> {
-    let list = Indexed::new(rules);
+    let list = IndexedRules::new(rules);
     (0..rules.len()).map(move |own| {
-        let (mut found, demands) = (BTreeSet::new(), &list.demands[own]);
-        list.index.first_meeting(demands, |at| {
-            if at < own && found.len() < most && list.demands[at].may_meet(demands) {
+        let (mut found, constraints) = (BTreeSet::new(), &list.constraints[own]);
+        list.index.first_overlapping(constraints, |at| {
+            if at < own && found.len() < most && list.constraints[at].may_overlap(constraints) {
                 found.insert(at);
             }
             at >= own || found.len() == most
@@ -71,22 +74,25 @@ pub(crate) fn earlier_overlaps<R: AnyRule>(rules: &[R], most: usize) -> impl Ite
 }
 
 /// Compares two lists. Each comes with its policy for writes that no rule takes.
-pub(super) fn compare<R: AnyRule>(after: (&[R], Policy), before: (&[R], Policy)) -> Comparison {
+pub(super) fn compare<R: AnyRule>(
+    after: (&[R], UnmatchedPolicy),
+    before: (&[R], UnmatchedPolicy),
+) -> RulesComparison {
     let [new, old] = sides(after.0, before.0);
-    Comparison {
+    RulesComparison {
         renaming: renaming(&new, &old),
         is_stricter: is_stricter((&new, after.1), (&old, before.1)),
     }
 }
 
-/// See [`super::Rules::renamed_fences`].
-pub(super) fn renamed_fences<R: AnyRule>(after: &[R], before: &[R]) -> Vec<Rename> {
+/// See [`super::RuleList::renamed_fences`].
+pub(super) fn renamed_fences<R: AnyRule>(after: &[R], before: &[R]) -> Vec<FenceRename> {
     let [after, before] = sides(after, before);
     let renames = RefCell::new(Vec::new());
     for (at, old) in before.rules().filter(|(_, old)| enforces(*old)) {
         before.shares_with(at, &after, |new| {
             if enforces(new) && new.naming() != old.naming() {
-                renames.borrow_mut().extend(Rename::between(old, new));
+                renames.borrow_mut().extend(FenceRename::between(old, new));
             }
             // The search goes on through all rules.
             false
@@ -95,21 +101,21 @@ pub(super) fn renamed_fences<R: AnyRule>(after: &[R], before: &[R]) -> Vec<Renam
     renames.into_inner()
 }
 
-fn sides<'r, R: AnyRule>(after: &'r [R], before: &'r [R]) -> [Side<'r, R>; 2] {
-    let (new, old) = (Indexed::new(after), Indexed::new(before));
+fn sides<'r, R: AnyRule>(after: &'r [R], before: &'r [R]) -> [ComparisonSide<'r, R>; 2] {
+    let (new, old) = (IndexedRules::new(after), IndexedRules::new(before));
     let covers = (new.covers_in(&old), old.covers_in(&new));
-    [(new, covers.0), (old, covers.1)].map(|(list, covers)| Side::new(list, covers))
+    [(new, covers.0), (old, covers.1)].map(|(list, covers)| ComparisonSide::new(list, covers))
 }
 
 /// Compares each rule of `before` that enforces with every rule of `after` that could get one of its requests.
-fn renaming<R: AnyRule>(after: &Side<'_, R>, before: &Side<'_, R>) -> Renaming {
-    let mut found = Renaming::Same;
+fn renaming<R: AnyRule>(after: &ComparisonSide<'_, R>, before: &ComparisonSide<'_, R>) -> RenameEffect {
+    let mut found = RenameEffect::Same;
     for (at, old) in before.rules().filter(|(_, old)| enforces(*old)) {
         if before.shares_with(at, after, |new| enforces(new) && new.naming() != old.naming()) {
-            return Renaming::Renamed;
+            return RenameEffect::Renamed;
         }
         if before.covers[at].is_none() || before.shares_with(at, after, |new| !enforces(new)) {
-            found = Renaming::Fewer;
+            found = RenameEffect::Fewer;
         }
     }
     found
@@ -117,45 +123,49 @@ fn renaming<R: AnyRule>(after: &Side<'_, R>, before: &Side<'_, R>) -> Renaming {
 
 /// False only if `before` refuses every write that `after` refuses, and fences the others under the same
 /// names.
-fn is_stricter<R: AnyRule>(after: (&Side<'_, R>, Policy), before: (&Side<'_, R>, Policy)) -> bool {
+fn is_stricter<R: AnyRule>(
+    after: (&ComparisonSide<'_, R>, UnmatchedPolicy),
+    before: (&ComparisonSide<'_, R>, UnmatchedPolicy),
+) -> bool {
     let mut enforcing = after.0.rules().filter(|(_, new)| may_refuse(*new));
     let enforces_more = enforcing.any(|(at, new)| {
-        before.1 == Policy::Pass && after.0.covers[at].is_none()
-            || after.0.shares_with(at, before.0, |old| !holds_like(old, new))
+        before.1 == UnmatchedPolicy::Pass && after.0.covers[at].is_none()
+            || after.0.shares_with(at, before.0, |old| !is_as_strict(old, new))
     });
     let passes_uncovered = |(at, old): (usize, &R)| !denies(old) && before.0.covers[at].is_none();
     enforces_more
-        || after.1 == Policy::Deny && (before.1 == Policy::Pass || before.0.rules().any(passes_uncovered))
+        || after.1 == UnmatchedPolicy::Deny
+            && (before.1 == UnmatchedPolicy::Pass || before.0.rules().any(passes_uncovered))
 }
 
-impl<'r, R: AnyRule> Indexed<'r, R> {
+impl<'r, R: AnyRule> IndexedRules<'r, R> {
     fn new(rules: &'r [R]) -> Self {
-        let demands: Vec<Demands> = rules.iter().map(AnyRule::demands).collect();
-        Indexed {
-            index: Index::new(&demands),
+        let constraints: Vec<RuleConstraints> = rules.iter().map(AnyRule::demands).collect();
+        IndexedRules {
+            index: RuleIndex::new(&constraints),
             rules,
-            demands,
+            constraints,
         }
     }
 
     fn covers_in(&self, other: &Self) -> Vec<Option<usize>> {
-        let own = self.rules.iter().zip(&self.demands);
-        own.map(|(rule, demands)| {
+        let own = self.rules.iter().zip(&self.constraints);
+        own.map(|(rule, constraints)| {
             other
                 .index
-                .first_cover(demands, |at| other.rules[at].covers(rule))
+                .first_cover(constraints, |at| other.rules[at].covers(rule))
         })
         .collect()
     }
 }
 
-impl<'r, R: AnyRule> Side<'r, R> {
-    fn new(list: Indexed<'r, R>, covers: Vec<Option<usize>>) -> Self {
+impl<'r, R: AnyRule> ComparisonSide<'r, R> {
+    fn new(list: IndexedRules<'r, R>, covers: Vec<Option<usize>>) -> Self {
         let highest = covers.iter().scan(None, |highest, cover| {
             *highest = (*cover).max(*highest);
             Some(*highest)
         });
-        Side {
+        ComparisonSide {
             list,
             highest: highest.collect(),
             uncovered: (0..covers.len()).filter(|at| covers[*at].is_none()).collect(),
@@ -169,11 +179,11 @@ impl<'r, R: AnyRule> Side<'r, R> {
 
     /// Whether a `wanted` rule of the other list could get a request of the rule at this place.
     fn shares_with(&self, own: usize, other: &Self, wanted: impl Fn(&R) -> bool) -> bool {
-        let (rule, demands) = (&self.list.rules[own], &self.list.demands[own]);
+        let (rule, constraints) = (&self.list.rules[own], &self.list.constraints[own]);
         let shares = |at: usize| {
             self.covers[own].is_none_or(|last| at <= last)
                 && other.covers[at].is_none_or(|last| own <= last)
-                && other.list.demands[at].may_meet(demands)
+                && other.list.constraints[at].may_overlap(constraints)
                 && other.list.rules[at].may_meet(rule)
                 && wanted(&other.list.rules[at])
         };
@@ -182,13 +192,13 @@ impl<'r, R: AnyRule> Side<'r, R> {
         let near = start..self.covers[own].map_or(other.covers.len(), |last| last + 1);
         match near.len() + other.uncovered.len() <= NEAR_MAX {
             true => near.chain(other.uncovered.iter().copied()).any(shares),
-            false => other.list.index.first_meeting(demands, shares).is_some(),
+            false => other.list.index.first_overlapping(constraints, shares).is_some(),
         }
     }
 }
 
 /// Whether `old` holds a write at least as tightly as `new`, which enforces.
-fn holds_like<R: AnyRule>(old: &R, new: &R) -> bool {
+fn is_as_strict<R: AnyRule>(old: &R, new: &R) -> bool {
     denies(old)
         || old.passes() && new.passes() && new.allow == old.allow
         || enforces(old)
@@ -201,7 +211,7 @@ fn holds_like<R: AnyRule>(old: &R, new: &R) -> bool {
 fn may_refuse<R: AnyRule>(rule: &R) -> bool {
     match rule.passes() {
         true => rule.allow.is_some(),
-        false => rule.mode == Mode::Enforce,
+        false => rule.mode == RuleMode::Enforce,
     }
 }
 
@@ -210,5 +220,5 @@ fn enforces<R: AnyRule>(rule: &R) -> bool {
 }
 
 fn denies<R: AnyRule>(rule: &R) -> bool {
-    (rule.action, rule.mode) == (Action::Deny, Mode::Enforce)
+    (rule.action, rule.mode) == (RuleAction::Deny, RuleMode::Enforce)
 }

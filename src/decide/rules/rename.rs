@@ -3,22 +3,22 @@
 use std::collections::HashMap;
 
 use super::fold::folded;
-use super::pieces::{Piece, split};
-use super::{AnyRule, Fenced, IdType, NamePattern, ShapePart};
+use super::template_syntax::{TemplatePiece, split};
+use super::{AnyRule, FenceSummary, IdType, NamePattern, ShapePart};
 use crate::base::TokenFormat;
 
 /// A fence of earlier rules, and a present one that may get some of its requests.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Rename {
-    pub(crate) from: Names,
-    pub(crate) to: Names,
+pub struct FenceRename {
+    pub(crate) from: FenceNames,
+    pub(crate) to: FenceNames,
     /// Whether a placeholder stands for the same part of a request in both templates.
     has_same_captures: bool,
 }
 
 /// The names that a fence can give.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Names {
+pub(crate) struct FenceNames {
     pub(crate) pattern: NamePattern,
     pub(crate) format: TokenFormat,
     template: Box<str>,
@@ -27,19 +27,19 @@ pub(crate) struct Names {
     types: Vec<(Box<str>, IdType)>,
 }
 
-impl Rename {
+impl FenceRename {
     /// For two rules that may take the same request. A fence that both have is no part of a rename.
-    pub(super) fn between<R: AnyRule>(old: &R, new: &R) -> Vec<Rename> {
+    pub(super) fn between<R: AnyRule>(old: &R, new: &R) -> Vec<FenceRename> {
         let has_same_captures = old.captures_like(new);
-        let names = |rule: &R| -> Vec<_> { rule.fences().map(|fence| Names::of(&fence)).collect() };
+        let names = |rule: &R| -> Vec<_> { rule.fences().map(|fence| FenceNames::of(&fence)).collect() };
         let (before, after) = (names(old), names(new));
-        let changes = |names: &&Names| {
+        let changes = |names: &&FenceNames| {
             let means_the_same = has_same_captures || names.fixed().is_some();
             !(means_the_same && before.contains(names) && after.contains(names))
         };
         let mut renames = Vec::new();
         for from in before.iter().filter(changes) {
-            renames.extend(after.iter().filter(changes).map(|to| Rename {
+            renames.extend(after.iter().filter(changes).map(|to| FenceRename {
                 from: from.clone(),
                 to: to.clone(),
                 has_same_captures,
@@ -71,17 +71,17 @@ impl Rename {
         self.from.pattern.fits(old).then_some(())?;
         let spelled = self.from.captures(old)?;
         let mut ids = Vec::new();
-        for (hole, id_type) in &self.to.types {
-            let text = spelled.get(&**hole)?;
+        for (placeholder, id_type) in &self.to.types {
+            let text = spelled.get(&**placeholder)?;
             ids.push((
-                &**hole,
+                &**placeholder,
                 id_type
                     .name_of_text(text)
                     .or_else(|| id_type.name_of_json(text))?,
             ));
         }
         let mut plain = spelled.clone();
-        plain.extend(ids.iter().map(|(hole, id)| (*hole, &**id)));
+        plain.extend(ids.iter().map(|(placeholder, id)| (*placeholder, &**id)));
         (plain != spelled).then(|| self.fill(&plain))?
     }
 
@@ -91,8 +91,8 @@ impl Rename {
             .ok()?
             .into_iter()
             .map(|piece| match piece {
-                Piece::Text(text) => Some(text),
-                Piece::Hole(hole) => captures.get(hole).copied(),
+                TemplatePiece::Text(text) => Some(text),
+                TemplatePiece::Placeholder(placeholder) => captures.get(placeholder).copied(),
             });
         let mut name = texts.collect::<Option<String>>()?;
         if self.to.fold_case {
@@ -102,9 +102,9 @@ impl Rename {
     }
 }
 
-impl Names {
-    fn of(fence: &Fenced) -> Names {
-        Names {
+impl FenceNames {
+    fn of(fence: &FenceSummary) -> FenceNames {
+        FenceNames {
             pattern: NamePattern::of_fence(fence),
             format: fence.format,
             template: fence.shape.as_str().into(),
@@ -138,8 +138,8 @@ impl Names {
                 _ => return None,
             };
             let (value, rest) = name.split_at_checked(len)?;
-            if let Piece::Hole(hole) = piece {
-                captures.insert(hole, value);
+            if let TemplatePiece::Placeholder(placeholder) = piece {
+                captures.insert(placeholder, value);
             }
             name = rest;
         }

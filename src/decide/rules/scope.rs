@@ -2,7 +2,7 @@
 
 /// How long a token counts under a rule.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub enum Scope {
+pub enum TokenScope {
     /// Until the connection ends, or presents another token.
     #[default]
     Session,

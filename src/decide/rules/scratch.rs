@@ -1,24 +1,24 @@
 //! The buffers in which a request is judged, and the verdict in the form that other crates read.
 
-use super::Miss;
-use super::url::path::Segments;
-use super::verdict::{Claims, Merged, Objection};
+use super::NearMiss;
+use super::url::path::PathSegments;
+use super::verdict::{MergedClaim, RequestClaims, RuleObjection};
 use crate::base::{Reason, Token, TokenFormat};
 
 /// Buffers of one connection, used again for each request. After a request was judged they hold its claims.
 #[derive(Debug, Default)]
-pub struct Scratch {
-    pub(super) segments: Segments,
-    pub(super) destination: Segments,
-    pub(crate) claims: Claims,
-    /// The next write that no rule takes is to be described in `miss`.
-    pub(super) wants_miss: bool,
-    pub(super) miss: Option<Box<Miss>>,
+pub struct RuleScratch {
+    pub(super) segments: PathSegments,
+    pub(super) destination: PathSegments,
+    pub(crate) claims: RequestClaims,
+    /// The next write that no rule takes is to be described in `near_miss`.
+    pub(super) wants_near_miss: bool,
+    pub(super) near_miss: Option<Box<NearMiss>>,
 }
 
 /// A resource that a request names, and the token that it presents for that resource.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Claim<'s> {
+pub struct TokenClaim<'s> {
     /// The resource's name.
     pub resource: &'s str,
     /// The token; `None` for a write without a token, if the rule allows that.
@@ -33,7 +33,7 @@ pub struct Claim<'s> {
 
 /// Why a request or a session must not reach the backend, whatever the marks are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Unfit {
+pub struct InvalidClaims {
     /// The reason that the client gets.
     pub reason: Reason,
     /// The reason in words.
@@ -42,27 +42,27 @@ pub struct Unfit {
     pub claim: Option<usize>,
 }
 
-impl Scratch {
+impl RuleScratch {
     /// The claims of the last request, one for each resource. After a refusal, those that could be read.
-    pub fn claims(&self) -> impl ExactSizeIterator<Item = Claim<'_>> {
-        self.claims.all().map(Claim::of)
+    pub fn claims(&self) -> impl ExactSizeIterator<Item = TokenClaim<'_>> {
+        self.claims.all().map(TokenClaim::of)
     }
 
     /// One claim of the last request.
     #[must_use]
-    pub fn claim(&self, index: usize) -> Option<Claim<'_>> {
-        self.claims.get(index).map(Claim::of)
+    pub fn claim(&self, index: usize) -> Option<TokenClaim<'_>> {
+        self.claims.get(index).map(TokenClaim::of)
     }
 
     /// Fails if the last request is refused, or would be if its rule enforced.
-    pub(super) fn fit(&self) -> Result<(), Unfit> {
-        self.claims.objection().map(Unfit::of).map_or(Ok(()), Err)
+    pub(super) fn check(&self) -> Result<(), InvalidClaims> {
+        self.claims.objection().map(InvalidClaims::of).map_or(Ok(()), Err)
     }
 }
 
-impl<'s> Claim<'s> {
-    fn of(merged: Merged<'s>) -> Claim<'s> {
-        Claim {
+impl<'s> TokenClaim<'s> {
+    fn of(merged: MergedClaim<'s>) -> TokenClaim<'s> {
+        TokenClaim {
             resource: merged.resource,
             token: merged.token,
             format: merged.format,
@@ -72,9 +72,9 @@ impl<'s> Claim<'s> {
     }
 }
 
-impl Unfit {
-    pub(crate) fn of(objection: Objection) -> Unfit {
-        Unfit {
+impl InvalidClaims {
+    pub(crate) fn of(objection: RuleObjection) -> InvalidClaims {
+        InvalidClaims {
             reason: objection.reason(),
             detail: objection.detail(),
             claim: objection.claim,

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use super::fold::folded;
 use super::id_type::IdType;
-use super::index::Sketch;
+use super::index::PatternSketch;
 
 /// The names that a rule can give to resources.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Shape {
+pub struct NameShape {
     /// As the configuration writes it.
     text: Box<str>,
     parts: Box<[ShapePart]>,
@@ -34,11 +34,11 @@ pub enum ShapePart {
     Any,
 }
 
-impl Shape {
+impl NameShape {
     /// A shape that the configuration writes as `text`.
     #[must_use]
-    pub fn new(text: &str, parts: impl IntoIterator<Item = ShapePart>) -> Shape {
-        Shape {
+    pub fn new(text: &str, parts: impl IntoIterator<Item = ShapePart>) -> NameShape {
+        NameShape {
             text: text.into(),
             parts: parts.into_iter().collect(),
             forget_after: None,
@@ -55,14 +55,14 @@ impl Shape {
 
     /// Whether some name fits both shapes.
     #[must_use]
-    pub fn overlaps(&self, other: &Shape, fold_case: bool) -> bool {
+    pub fn overlaps(&self, other: &NameShape, fold_case: bool) -> bool {
         some_text_fits(&self.atoms(fold_case), &other.atoms(fold_case))
     }
 
     /// Whether a resource could get this name.
     #[must_use]
     pub fn could_name(&self, name: &str, fold_case: bool) -> bool {
-        let name: Vec<Atom> = name.chars().map(Atom::one).collect();
+        let name: Vec<ShapeAtom> = name.chars().map(ShapeAtom::one).collect();
         some_text_fits(&self.atoms(fold_case), &name)
     }
 
@@ -75,24 +75,24 @@ impl Shape {
     }
 
     /// The shape for the index. Its separator is the slash.
-    pub(super) fn sketch(&self) -> Sketch {
+    pub(super) fn sketch(&self) -> PatternSketch {
         self.parts
             .iter()
-            .fold(Sketch::default(), |sketch, part| match part {
+            .fold(PatternSketch::default(), |sketch, part| match part {
                 ShapePart::Text(text) => sketch.folded(text),
                 ShapePart::Segment => sketch.gap(),
                 ShapePart::Any => sketch.any(),
             })
     }
 
-    fn atoms(&self, fold_case: bool) -> Vec<Atom> {
+    fn atoms(&self, fold_case: bool) -> Vec<ShapeAtom> {
         let mut atoms = Vec::new();
         for part in &self.parts {
             match part {
-                ShapePart::Text(text) if fold_case => atoms.extend(folded(text).map(Atom::one)),
-                ShapePart::Text(text) => atoms.extend(text.chars().map(Atom::one)),
-                ShapePart::Segment => atoms.extend(Atom::one_or_more(Chars::NoSlash)),
-                ShapePart::Any => atoms.extend(Atom::one_or_more(Chars::All)),
+                ShapePart::Text(text) if fold_case => atoms.extend(folded(text).map(ShapeAtom::one)),
+                ShapePart::Text(text) => atoms.extend(text.chars().map(ShapeAtom::one)),
+                ShapePart::Segment => atoms.extend(ShapeAtom::one_or_more(CharClass::NoSlash)),
+                ShapePart::Any => atoms.extend(ShapeAtom::one_or_more(CharClass::All)),
             }
         }
         atoms
@@ -101,45 +101,45 @@ impl Shape {
 
 /// The smallest element of a shape, as in a regular expression: a set of characters, taken once or repeated.
 #[derive(Clone, Copy, Debug)]
-struct Atom {
-    chars: Chars,
+struct ShapeAtom {
+    chars: CharClass,
     /// Whether the atom takes any number of characters, also none. If not, it takes exactly one.
     repeats: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Chars {
+enum CharClass {
     One(char),
     NoSlash,
     All,
 }
 
-impl Atom {
-    fn one(c: char) -> Atom {
-        Atom {
-            chars: Chars::One(c),
+impl ShapeAtom {
+    fn one(c: char) -> ShapeAtom {
+        ShapeAtom {
+            chars: CharClass::One(c),
             repeats: false,
         }
     }
 
-    fn one_or_more(chars: Chars) -> [Atom; 2] {
-        [false, true].map(|repeats| Atom { chars, repeats })
+    fn one_or_more(chars: CharClass) -> [ShapeAtom; 2] {
+        [false, true].map(|repeats| ShapeAtom { chars, repeats })
     }
 }
 
-impl Chars {
+impl CharClass {
     /// Whether both sets have a character in common.
-    fn meet(self, other: Chars) -> bool {
+    fn intersects(self, other: CharClass) -> bool {
         match (self, other) {
-            (Chars::One(a), Chars::One(b)) => a == b,
-            (Chars::One('/'), set) | (set, Chars::One('/')) => set == Chars::All,
+            (CharClass::One(a), CharClass::One(b)) => a == b,
+            (CharClass::One('/'), set) | (set, CharClass::One('/')) => set == CharClass::All,
             (_, _) => true,
         }
     }
 }
 
 /// Whether some text fits both lists of atoms.
-fn some_text_fits(a: &[Atom], b: &[Atom]) -> bool {
+fn some_text_fits(a: &[ShapeAtom], b: &[ShapeAtom]) -> bool {
     // `after[j]` says whether some text fits both the atoms of `a` after the present one, and the atoms of
     // `b` from `j` on.
     let mut after: Vec<bool> = (0..=b.len())
@@ -158,7 +158,7 @@ fn some_text_fits(a: &[Atom], b: &[Atom]) -> bool {
                 (true, false) => here[j + 1],
                 (true, true) => false,
             };
-            here[j] = skipped || taken && x.chars.meet(y.chars);
+            here[j] = skipped || taken && x.chars.intersects(y.chars);
         }
         after = here;
     }

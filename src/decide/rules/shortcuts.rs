@@ -7,37 +7,37 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
 
-use super::index::{FEW, Field, Index, Seen};
-use super::overlap::{self, Comparison};
-use super::{AnyRule, Policy};
+use super::index::{FEW, IndexField, IndexValue, RuleIndex};
+use super::overlap::{self, RulesComparison};
+use super::{AnyRule, UnmatchedPolicy};
 
 /// The shortcuts of one list of rules. Each method must get that list.
 #[derive(Debug, Default)]
-pub(super) struct Shortcuts {
-    known: OnceLock<Arc<Known>>,
+pub(super) struct RuleShortcuts {
+    precomputed: OnceLock<Arc<PrecomputedRules>>,
     /// For HTTP: the fields beside `Destination` in which some rule reads a second path.
     pub(super) path_fields: OnceLock<Vec<Box<str>>>,
 }
 
 #[derive(Debug)]
-struct Known {
-    index: Index,
+struct PrecomputedRules {
+    index: RuleIndex,
     samples: Vec<usize>,
     /// Comparisons with earlier lists. Each open session asks for one after a reload.
-    comparisons: Mutex<Vec<(Weak<Known>, Comparison)>>,
+    comparisons: Mutex<Vec<(Weak<PrecomputedRules>, RulesComparison)>>,
 }
 
-impl Shortcuts {
+impl RuleShortcuts {
     /// Works them out. Of the rules with an equal `kind`, the first becomes a sample.
     pub(super) fn make<'r, R: AnyRule, K: Hash + Eq>(&self, rules: &'r [R], kind: impl Fn(&'r R) -> K) {
         if rules.len() <= FEW {
             return;
         }
-        self.known.get_or_init(|| {
-            let demands: Vec<_> = rules.iter().map(AnyRule::demands).collect();
+        self.precomputed.get_or_init(|| {
+            let constraints: Vec<_> = rules.iter().map(AnyRule::demands).collect();
             let mut kinds = HashSet::new();
-            Arc::new(Known {
-                index: Index::new(&demands),
+            Arc::new(PrecomputedRules {
+                index: RuleIndex::new(&constraints),
                 samples: (0..rules.len())
                     .filter(|at| kinds.insert(kind(&rules[*at])))
                     .collect(),
@@ -46,20 +46,20 @@ impl Shortcuts {
         });
     }
 
-    /// What `try_on` says about the first rule that it doesn't pass over. `see` says what the request has in a
+    /// What `try_on` says about the first rule that it doesn't pass over. `value_of` says what the request has in a
     /// field. The last call of `try_on` is for that rule.
     #[inline]
     pub(super) fn first<'r, 'a, R, T>(
         &self,
         rules: &'r [R],
-        see: impl Fn(&Field) -> Seen<'a>,
+        value_of: impl Fn(&IndexField) -> IndexValue<'a>,
         mut try_on: impl FnMut(&'r R) -> Option<T>,
     ) -> Option<T> {
-        let Some(known) = self.known.get() else {
+        let Some(precomputed) = self.precomputed.get() else {
             return rules.iter().find_map(try_on);
         };
         let mut last = None;
-        let first = known.index.first(see, |at| {
+        let first = precomputed.index.first(value_of, |at| {
             last = try_on(&rules[at]);
             last.is_some()
         })?;
@@ -68,8 +68,8 @@ impl Shortcuts {
 
     /// At least one rule of each kind, in order.
     pub(super) fn samples<'r, R>(&'r self, rules: &'r [R]) -> impl Iterator<Item = &'r R> + Clone {
-        let (samples, all) = match self.known.get() {
-            Some(known) => (&known.samples[..], &[][..]),
+        let (samples, all) = match self.precomputed.get() {
+            Some(precomputed) => (&precomputed.samples[..], &[][..]),
             None => (&[][..], rules),
         };
         samples.iter().map(|at| &rules[*at]).chain(all)
@@ -77,12 +77,16 @@ impl Shortcuts {
 
     /// Compares two lists, each with its policy for unmatched writes. That runs only once for the list `old`,
     /// which has the shortcuts `before`.
-    pub(super) fn compare<R: AnyRule>(&self, before: &Self, [new, old]: [(&[R], Policy); 2]) -> Comparison {
-        let (Some(known), Some(before)) = (self.known.get(), before.known.get()) else {
+    pub(super) fn compare<R: AnyRule>(
+        &self,
+        before: &Self,
+        [new, old]: [(&[R], UnmatchedPolicy); 2],
+    ) -> RulesComparison {
+        let (Some(precomputed), Some(before)) = (self.precomputed.get(), before.precomputed.get()) else {
             return overlap::compare(new, old);
         };
         let before = Arc::downgrade(before);
-        if let Some((_, comparison)) = known
+        if let Some((_, comparison)) = precomputed
             .comparisons
             .lock()
             .iter()
@@ -92,7 +96,7 @@ impl Shortcuts {
         }
         // Without the lock, because sessions ask for other comparisons meanwhile.
         let comparison = overlap::compare(new, old);
-        let mut comparisons = known.comparisons.lock();
+        let mut comparisons = precomputed.comparisons.lock();
         comparisons.retain(|(earlier, _)| earlier.strong_count() > 0);
         comparisons.push((before, comparison));
         comparison

@@ -7,16 +7,16 @@
 use std::ops::Deref;
 use std::{iter, slice};
 
-use super::overlap::Comparison;
-use super::scratch::{Scratch, Unfit};
-use super::sent::Found;
-use super::sent::Sent;
-use super::verdict::{Claims, Extracted, Fault, FormerClaim};
+use super::overlap::RulesComparison;
+use super::raw_token::ParsedToken;
+use super::raw_token::RawToken;
+use super::scratch::{InvalidClaims, RuleScratch};
+use super::verdict::{ExtractedClaim, FormerClaim, ObjectionKind, RequestClaims};
 use super::{
-    AnyRule, Fenced, Former, Locks, Miss, Policy, Rename, Renaming, RuleTerms, Rules, Sender, Shape,
-    ShapePart, changes_locks, overlap,
+    AnyRule, ClientIdentity, ClientLocks, FenceRename, FenceSummary, FormerRules, NameShape, NearMiss,
+    RenameEffect, RuleList, RuleTerms, ShapePart, UnmatchedPolicy, changes_locks, overlap,
 };
-use crate::base::{Labels, Reason, TokenFormat};
+use crate::base::{Reason, TokenFormat, TokenLabels};
 
 /// The rule that all sessions of a listener fall under.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub struct TcpRule {
     /// The fences: at least one.
     pub fences: Box<[TcpFence]>,
     /// The rules of earlier configurations that gave sessions other names.
-    pub former: Former<TcpRule>,
+    pub former: FormerRules<TcpRule>,
 }
 
 /// One fence of the rule.
@@ -64,7 +64,7 @@ pub enum TcpToken {
 
 /// What a client sends before the session itself.
 #[derive(Clone, Copy, Debug)]
-pub struct Opening<'a> {
+pub struct SessionOpening<'a> {
     /// The kinds and values of the TLVs in the PROXY header, in order.
     pub tlvs: &'a [(u8, &'a [u8])],
     /// The resource in the preface, and the token, if there is one.
@@ -80,9 +80,9 @@ impl Deref for TcpRule {
 }
 
 impl AnyRule for TcpRule {
-    fn fences(&self) -> impl Iterator<Item = Fenced> {
+    fn fences(&self) -> impl Iterator<Item = FenceSummary> {
         let fences = self.fences.iter();
-        fences.map(|fence| self.fenced(fence.resource.shape(), fence.format, fence.max_step))
+        fences.map(|fence| self.fence_summary(fence.resource.shape(), fence.format, fence.max_step))
     }
 
     fn covers(&self, _later: &TcpRule) -> bool {
@@ -101,7 +101,7 @@ impl AnyRule for TcpRule {
     }
 }
 
-impl Rules for TcpRule {
+impl RuleList for TcpRule {
     fn terms(&self) -> impl Iterator<Item = &RuleTerms> {
         iter::once(&self.terms)
     }
@@ -110,15 +110,15 @@ impl Rules for TcpRule {
         true
     }
 
-    fn former(&self) -> &Former<TcpRule> {
+    fn former(&self) -> &FormerRules<TcpRule> {
         &self.former
     }
 
-    fn renaming(&self, before: &Self) -> Renaming {
+    fn renaming(&self, before: &Self) -> RenameEffect {
         compare(self, before).renaming
     }
 
-    fn renamed_fences(&self, before: &Self) -> Vec<Rename> {
+    fn renamed_fences(&self, before: &Self) -> Vec<FenceRename> {
         overlap::renamed_fences(slice::from_ref(self), slice::from_ref(before))
     }
 
@@ -127,8 +127,8 @@ impl Rules for TcpRule {
     }
 }
 
-fn compare(after: &TcpRule, before: &TcpRule) -> Comparison {
-    let [after, before] = [after, before].map(|rule| (slice::from_ref(rule), Policy::Deny));
+fn compare(after: &TcpRule, before: &TcpRule) -> RulesComparison {
+    let [after, before] = [after, before].map(|rule| (slice::from_ref(rule), UnmatchedPolicy::Deny));
     overlap::compare(after, before)
 }
 
@@ -151,33 +151,33 @@ impl TcpRule {
     /// Reads the resources and tokens of a session. The scratch then has one claim for each resource.
     ///
     /// # Errors
-    /// [`Unfit`] if the session must not reach the backend, unless the rule only observes. The scratch then
+    /// [`InvalidClaims`] if the session must not reach the backend, unless the rule only observes. The scratch then
     /// has the claims that could be read.
     pub fn judge(
         &self,
-        opening: &Opening<'_>,
-        from: &Sender<'_>,
-        scratch: &mut Scratch,
-    ) -> Result<(), Unfit> {
-        self.extract(opening, Labels::NONE, from, &mut scratch.claims);
-        scratch.fit()
+        opening: &SessionOpening<'_>,
+        from: &ClientIdentity<'_>,
+        scratch: &mut RuleScratch,
+    ) -> Result<(), InvalidClaims> {
+        self.extract(opening, TokenLabels::NONE, from, &mut scratch.claims);
+        scratch.check()
     }
 
     /// Extracts the claims of a session. `labels` are those of its preface.
     pub(crate) fn extract(
         &self,
-        opening: &Opening<'_>,
-        labels: &Labels,
-        from: &Sender<'_>,
-        claims: &mut Claims,
+        opening: &SessionOpening<'_>,
+        labels: &TokenLabels,
+        from: &ClientIdentity<'_>,
+        claims: &mut RequestClaims,
     ) {
         claims.clear();
-        if !claims.meet(self, true, from, "the rule denies this session") {
+        if !claims.record_match(self, true, from, "the rule denies this session") {
             return;
         }
-        let locks = Locks::of(labels, &self.former.guards);
+        let locks = ClientLocks::of(labels, &self.former.guards);
         for (index, fence) in self.fences.iter().enumerate() {
-            let claim = Extracted {
+            let claim = ExtractedClaim {
                 rule: self,
                 fence: index,
                 format: fence.format,
@@ -200,7 +200,7 @@ impl TcpRule {
 
     /// Says where a session without a token for any fence has one all the same. The PROXY protocol leaves the
     /// TLVs from 0xE0 on to applications.
-    pub(crate) fn miss(&self, opening: &Opening<'_>) -> Option<Miss> {
+    pub(crate) fn near_miss(&self, opening: &SessionOpening<'_>) -> Option<NearMiss> {
         let names_resource = |kind| {
             self.fences
                 .iter()
@@ -210,8 +210,8 @@ impl TcpRule {
             .tlvs
             .iter()
             .filter(|(kind, _)| *kind >= 0xE0 && !names_resource(*kind));
-        let (kind, _) = unread.find(|(_, value)| Sent::One((*value).into()).is_some_token())?;
-        Some(Miss::unread(
+        let (kind, _) = unread.find(|(_, value)| RawToken::One((*value).into()).is_some_token())?;
+        Some(NearMiss::unread(
             format!("a session with a token in the TLV {kind:#04X}"),
             self,
         ))
@@ -219,7 +219,7 @@ impl TcpRule {
 
     /// The names and tokens that this rule can read, even if it would refuse the session. Beside a list, only
     /// the present rule can say which token counts.
-    fn readable_claims(&self, opening: &Opening<'_>, locks: &Locks<'_>) -> Vec<FormerClaim> {
+    fn readable_claims(&self, opening: &SessionOpening<'_>, locks: &ClientLocks<'_>) -> Vec<FormerClaim> {
         let claim = |(index, fence): (usize, &TcpFence)| {
             Some(FormerClaim {
                 resource: fence.resource.name(opening).ok()?.to_owned(),
@@ -237,7 +237,7 @@ impl TcpRule {
 }
 
 impl TcpFence {
-    fn read_token(&self, opening: &Opening<'_>, locks: &Locks<'_>) -> Found {
+    fn read_token(&self, opening: &SessionOpening<'_>, locks: &ClientLocks<'_>) -> ParsedToken {
         let text = match self.token {
             TcpToken::Tlv(kind) => only(opening.tlvs, kind)?,
             TcpToken::Preface => match opening.preface {
@@ -252,24 +252,24 @@ impl TcpFence {
                 None => None,
             },
         };
-        let sent = text.map_or(Sent::Nothing, |text| Sent::One(text.into()));
-        locks.usual(&sent, self.format)
+        let sent = text.map_or(RawToken::Nothing, |text| RawToken::One(text.into()));
+        locks.default_token(&sent, self.format)
     }
 }
 
 impl TcpResource {
     /// The names that a session can have.
     #[must_use]
-    pub fn shape(&self) -> Shape {
+    pub fn shape(&self) -> NameShape {
         match self {
-            TcpResource::Fixed(name) => Shape::new(name, [ShapePart::Text(name.clone())]),
-            TcpResource::Tlv(kind) => Shape::new(&format!("{{proxy_tlv {kind:#04x}}}"), [ShapePart::Any]),
-            TcpResource::Preface => Shape::new("{preface}", [ShapePart::Any]),
+            TcpResource::Fixed(name) => NameShape::new(name, [ShapePart::Text(name.clone())]),
+            TcpResource::Tlv(kind) => NameShape::new(&format!("{{proxy_tlv {kind:#04x}}}"), [ShapePart::Any]),
+            TcpResource::Preface => NameShape::new("{preface}", [ShapePart::Any]),
         }
     }
 
-    fn name<'n>(&'n self, opening: &Opening<'n>) -> Result<&'n str, Fault> {
-        let bad = |detail| Fault::Unreadable(Reason::BadRequest, detail);
+    fn name<'n>(&'n self, opening: &SessionOpening<'n>) -> Result<&'n str, ObjectionKind> {
+        let bad = |detail| ObjectionKind::Unreadable(Reason::BadRequest, detail);
         let name = match self {
             TcpResource::Fixed(name) => Some(&**name),
             TcpResource::Preface => opening.preface.map(|(resource, _)| resource),
@@ -282,7 +282,7 @@ impl TcpResource {
         match name {
             Some("") => Err(bad("the resource's TLV is empty")),
             Some(name) => Ok(name),
-            None => Err(Fault::Unreadable(
+            None => Err(ObjectionKind::Unreadable(
                 Reason::MissingToken,
                 "the session names no resource",
             )),
@@ -304,9 +304,11 @@ fn only<'a>(tlvs: &[(u8, &'a [u8])], kind: u8) -> Result<Option<&'a [u8]>, &'sta
 mod tests {
     use std::net::Ipv4Addr;
 
-    use super::{Opening, TcpFence, TcpResource, TcpRule, TcpToken};
+    use super::{SessionOpening, TcpFence, TcpResource, TcpRule, TcpToken};
     use crate::base::{Reason, TokenFormat};
-    use crate::decide::rules::{Allow, Former, Missing, RuleTerms, Scratch, Sender};
+    use crate::decide::rules::{
+        ClientAllowlist, ClientIdentity, FormerRules, MissingTokenPolicy, RuleScratch, RuleTerms,
+    };
 
     fn fence(resource: TcpResource, token: TcpToken) -> TcpFence {
         TcpFence {
@@ -317,14 +319,14 @@ mod tests {
         }
     }
 
-    fn rule(missing: Missing, fences: &[TcpFence]) -> TcpRule {
+    fn rule(missing: MissingTokenPolicy, fences: &[TcpFence]) -> TcpRule {
         TcpRule {
             terms: RuleTerms {
                 missing,
                 ..RuleTerms::default()
             },
             fences: fences.into(),
-            former: Former::default(),
+            former: FormerRules::default(),
         }
     }
 
@@ -334,9 +336,9 @@ mod tests {
 
     /// `RESOURCE=TOKEN …`, or the reason.
     fn ask(rule: &TcpRule, tlvs: &[(u8, &[u8])], preface: Option<(&str, Option<&str>)>) -> String {
-        let mut scratch = Scratch::default();
-        let from = Sender::at(Ipv4Addr::LOCALHOST.into());
-        match rule.judge(&Opening { tlvs, preface }, &from, &mut scratch) {
+        let mut scratch = RuleScratch::default();
+        let from = ClientIdentity::at(Ipv4Addr::LOCALHOST.into());
+        match rule.judge(&SessionOpening { tlvs, preface }, &from, &mut scratch) {
             Ok(()) => scratch
                 .claims()
                 .map(|claim| {
@@ -344,13 +346,13 @@ mod tests {
                     format!("{}={} ", claim.resource, token.as_deref().unwrap_or("none"))
                 })
                 .collect(),
-            Err(unfit) => unfit.reason.as_str().into(),
+            Err(invalid) => invalid.reason.as_str().into(),
         }
     }
 
     #[test]
     fn a_preface_does_not_count_if_the_rule_reads_the_proxy_header() {
-        let deny = rule(Missing::Deny, &[by_tlv()]);
+        let deny = rule(MissingTokenPolicy::Deny, &[by_tlv()]);
         for (tlvs, told) in [
             (&[(0xe0, &b"a"[..]), (0xe1, b"7")][..], "a=7 "),
             (&[(0xe1, b" 7\t"), (4, b""), (0xe0, "ö".as_bytes())], "ö=7 "),
@@ -370,7 +372,12 @@ mod tests {
 
     #[test]
     fn a_fixed_resource_ignores_what_the_client_names() {
-        let with = |token| rule(Missing::Pass, &[fence(TcpResource::Fixed("db".into()), token)]);
+        let with = |token| {
+            rule(
+                MissingTokenPolicy::Pass,
+                &[fence(TcpResource::Fixed("db".into()), token)],
+            )
+        };
         let fixed = with(TcpToken::Tlv(0xe1));
         assert_eq!(
             ask(&fixed, &[(0xe0, b"\xff"), (0xe0, b""), (0xe1, b"7")], None),
@@ -389,10 +396,13 @@ mod tests {
 
     #[test]
     fn a_session_without_a_token_must_still_name_its_resource() {
-        let pass = rule(Missing::Pass, &[by_tlv()]);
+        let pass = rule(MissingTokenPolicy::Pass, &[by_tlv()]);
         assert_eq!(ask(&pass, &[(0xe0, b"a")], None), "a=none ");
         assert_eq!(ask(&pass, &[], None), "missing-token");
-        let preface = rule(Missing::Pass, &[fence(TcpResource::Preface, TcpToken::Preface)]);
+        let preface = rule(
+            MissingTokenPolicy::Pass,
+            &[fence(TcpResource::Preface, TcpToken::Preface)],
+        );
         assert_eq!(ask(&preface, &[], Some(("a", None))), "a=none ");
         assert_eq!(ask(&preface, &[], Some(("a", Some("7")))), "a=7 ");
         assert_eq!(ask(&preface, &[], None), "missing-token");
@@ -401,7 +411,7 @@ mod tests {
     #[test]
     fn two_claims_for_the_same_resource_need_the_same_token() {
         let other = fence(TcpResource::Tlv(0xe2), TcpToken::Tlv(0xe3));
-        let two = rule(Missing::Deny, &[by_tlv(), other]);
+        let two = rule(MissingTokenPolicy::Deny, &[by_tlv(), other]);
         let with = |name: &'static [u8], token: &'static [u8]| {
             ask(
                 &two,
@@ -416,8 +426,8 @@ mod tests {
 
     #[test]
     fn tokens_of_other_clients_than_allowed_are_refused() {
-        let mut rule = rule(Missing::Pass, &[by_tlv()]);
-        rule.terms.allow = Some(Allow {
+        let mut rule = rule(MissingTokenPolicy::Pass, &[by_tlv()]);
+        rule.terms.allow = Some(ClientAllowlist {
             cidr: ["10.0.0.0/8".parse().unwrap()].into(),
             client_cert: None,
         });

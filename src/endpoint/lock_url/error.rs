@@ -28,7 +28,7 @@ pub(crate) enum LockUrlError {
     LockOptionTwice,
     #[error("this URL must not name a lock; the key `lock` does that")]
     NameInService,
-    #[error("the number after the host can be a database or part of the lock's name. {APART}")]
+    #[error("the number after the host can be a database or part of the lock's name. {SEPARATE_NAME_HINT}")]
     NumberInPath,
     #[error("the lock's URL has an @ after its host; {ENCODE}")]
     LateLogin,
@@ -40,11 +40,11 @@ pub(crate) enum LockUrlError {
     PercentEncoding,
     #[error("a lock's name must be UTF-8 text")]
     NoUtf8,
-    #[error("{whose} URL can't have the option {key:?}")]
-    TakesNoOptions { whose: Whose, key: String },
-    #[error("{whose} URL has an unknown option {key:?}; the options are {}", known.join(", "))]
+    #[error("{subject} URL can't have the option {key:?}")]
+    TakesNoOptions { subject: UrlSubject, key: String },
+    #[error("{subject} URL has an unknown option {key:?}; the options are {}", known.join(", "))]
     UnknownOption {
-        whose: Whose,
+        subject: UrlSubject,
         key: String,
         known: Vec<&'static str>,
     },
@@ -52,20 +52,20 @@ pub(crate) enum LockUrlError {
 
 /// What a URL stands for. It is shown as the words before "URL" or "host".
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Whose {
+pub(crate) enum UrlSubject {
     Lock,
     Store,
 }
 
-impl fmt::Display for Whose {
+impl fmt::Display for UrlSubject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Whose::Lock => "the lock's",
-            Whose::Store => "the",
+            UrlSubject::Lock => "the lock's",
+            UrlSubject::Store => "the",
         })
     }
 }
 
 pub(super) const ENCODE: &str = "in a password, write %2F for /, %40 for @ and %25 for %";
-pub(super) const APART: &str = "To leave no doubt, give the service's URL to --lock and the lock's name to --name, as \
+pub(super) const SEPARATE_NAME_HINT: &str = "To leave no doubt, give the service's URL to --lock and the lock's name to --name, as \
     --lock redis://HOST/2 --name nightly. If that is another lock, change all its holders at once";

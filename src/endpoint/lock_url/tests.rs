@@ -1,12 +1,12 @@
 //! Tests of what a lock's URL means.
 
-use super::{Form, LockUrl, LockUrlError, name_in};
+use super::{LockUrl, LockUrlError, LockUrlForm, name_in};
 use crate::base::percent::encoded;
 
 fn named(text: &str, name: Option<&str>) -> Result<(LockUrl, String), LockUrlError> {
     let form = match text.contains("postgres") {
-        true => Form::Database,
-        false => Form::Name,
+        true => LockUrlForm::Database,
+        false => LockUrlForm::Name,
     };
     let mut warnings = Vec::new();
     let url = LockUrl::of_lock(text, name, (7, form), &mut warnings)?;

@@ -5,11 +5,11 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use super::{Refusal, asks_of};
+use super::{Refusal, resource_claims_of};
 use crate::base::Reason;
-use crate::decide::rules::Scratch;
-use crate::gate::upstream::{Conn, NoConn, Pool, Use};
-use crate::marks::keeper::{Cut, Flight, Keeper};
+use crate::decide::rules::RuleScratch;
+use crate::gate::upstream::{ConnPurpose, PoolError, UpstreamConn, UpstreamPool};
+use crate::marks::keeper::{Flight, FlightCut, Keeper};
 
 /// Opens a connection, unless the flight is cut meanwhile.
 ///
@@ -21,37 +21,37 @@ use crate::marks::keeper::{Cut, Flight, Keeper};
 /// # Errors
 /// There is no connection, or the flight was cut. `scratch` has what the flight claimed.
 pub async fn connect(
-    pool: &Pool,
+    pool: &UpstreamPool,
     flight: &Flight<'_>,
     raised: Option<Duration>,
-    scratch: &Scratch,
+    scratch: &RuleScratch,
     keeper: &Keeper,
-) -> Result<Conn, Refusal> {
-    let patience = raised.unwrap_or(pool.upstream().connect_timeout);
-    let wanted = match raised {
-        Some(_) => Use::FencedWrite,
-        None => Use::of(flight),
+) -> Result<UpstreamConn, Refusal> {
+    let timeout = raised.unwrap_or(pool.upstream().connect_timeout);
+    let purpose = match raised {
+        Some(_) => ConnPurpose::FencedWrite,
+        None => ConnPurpose::of(flight),
     };
-    let mut connecting = pin!(pool.connect(wanted, patience));
+    let mut connecting = pin!(pool.connect(purpose, timeout));
     let mut watch = flight.is_fenced_write().then(|| flight.watch());
-    let mut lapse = flight.lapse_waiter();
+    let mut expiry = flight.expiry_waiter();
     let outcome = poll_fn(|cx| {
         if let Some(watch) = &mut watch
             && watch.poll_shut(cx).is_ready()
         {
             return Poll::Ready(Err(flight.cut()));
         }
-        if let Some(lapse) = &mut lapse
-            && lapse.poll_lapsed(cx).is_ready()
+        if let Some(expiry) = &mut expiry
+            && expiry.poll_expired(cx).is_ready()
         {
-            return Poll::Ready(Err(Cut::NotOwner));
+            return Poll::Ready(Err(FlightCut::NotOwner));
         }
         connecting.as_mut().poll(cx).map(Ok)
     })
     .await;
     match outcome {
         Ok(connected) => connected.map_err(|why| no_connection(pool, &why, raised.is_some())),
-        Err(cut) => Err(Refusal::cut(cut, &asks_of(&scratch.claims), keeper)),
+        Err(cut) => Err(Refusal::cut(cut, &resource_claims_of(&scratch.claims), keeper)),
     }
 }
 
@@ -59,15 +59,15 @@ pub async fn connect(
 ///
 /// # Errors
 /// There is no connection.
-pub async fn connect_early(pool: &Pool, wanted: Use) -> Result<Conn, Refusal> {
-    let connected = pool.connect(wanted, pool.upstream().connect_timeout).await;
+pub async fn connect_early(pool: &UpstreamPool, purpose: ConnPurpose) -> Result<UpstreamConn, Refusal> {
+    let connected = pool.connect(purpose, pool.upstream().connect_timeout).await;
     connected.map_err(|why| no_connection(pool, &why, false))
 }
 
 /// The refusal for a client without a connection. `raised` says that its token has raised a mark.
-pub(crate) fn no_connection(pool: &Pool, why: &NoConn, raised: bool) -> Refusal {
+pub(crate) fn no_connection(pool: &UpstreamPool, why: &PoolError, raised: bool) -> Refusal {
     match why {
-        NoConn::Full => {
+        PoolError::Full => {
             // `overloaded` would tell the client that nothing was raised.
             let reason = if raised {
                 Reason::Draining
@@ -76,8 +76,8 @@ pub(crate) fn no_connection(pool: &Pool, why: &NoConn, raised: bool) -> Refusal 
             };
             Refusal::new(reason, "max_connections to the store are in use")
         }
-        NoConn::Unreachable(error) => {
-            pool.note_unreachable(error);
+        PoolError::Unreachable(error) => {
+            pool.record_unreachable(error);
             let detail = format!("the gate can't connect to the store: {error}");
             Refusal::new(Reason::UpstreamUnreachable, detail)
         }

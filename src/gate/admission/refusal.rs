@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use crate::base::reason::WENT_BACK;
 use crate::base::{Reason, Token};
 use crate::decide::fence::Claim;
-use crate::decide::rules::Unfit;
-use crate::decide::rules::verdict::{Claims, Objection};
-use crate::marks::keeper::{Ask, Awaited, Cut, Keeper, Refused};
-use crate::observe::statement::{Remarks, Stated};
+use crate::decide::rules::InvalidClaims;
+use crate::decide::rules::verdict::{RequestClaims, RuleObjection};
+use crate::marks::keeper::{AdmissionError, FenceClaim, FlightCut, Keeper, RaiseBlocker};
+use crate::observe::statement::{EventRemarks, RawStatement};
 use crate::observe::{Metrics, events};
 
 /// The end of the text of each refusal by a floor.
@@ -47,16 +47,16 @@ impl Refusal {
 
     /// For a request that its rule refuses, whatever the marks are.
     #[must_use]
-    pub fn unfit(unfit: Unfit, asks: &[Ask<'_>]) -> Refusal {
-        let refusal = Refusal::new(unfit.reason, unfit.detail);
-        match unfit.claim {
-            Some(index) => refusal.about(asks, index),
+    pub fn invalid(invalid: InvalidClaims, resource_claims: &[FenceClaim<'_>]) -> Refusal {
+        let refusal = Refusal::new(invalid.reason, invalid.detail);
+        match invalid.claim {
+            Some(index) => refusal.about(resource_claims, index),
             None => refusal,
         }
     }
 
     /// For a request to which the rules object. `claims` are the request's.
-    pub(crate) fn objected(objection: Objection, claims: &Claims) -> Refusal {
+    pub(crate) fn from_objection(objection: RuleObjection, claims: &RequestClaims) -> Refusal {
         let claim = objection.claim.and_then(|index| claims.get(index));
         // Another claim on the same resource may have had a token.
         let has_token = !matches!(
@@ -76,67 +76,75 @@ impl Refusal {
 
     /// For a request that was not admitted.
     #[must_use]
-    pub fn refused(refused: Refused, asks: &[Ask<'_>], keeper: &Keeper) -> Refusal {
-        let refusal = Refusal::of_marks(refused, asks, keeper);
+    pub fn refused(refused: AdmissionError, resource_claims: &[FenceClaim<'_>], keeper: &Keeper) -> Refusal {
+        let refusal = Refusal::from_marks(refused, resource_claims, keeper);
         match refusal.reason {
             Reason::StaleToken | Reason::MissingToken | Reason::StepTooLarge => refusal
-                .or_by_floor(asks, keeper)
-                .or_gone_back(refused, asks, keeper),
+                .with_floor(resource_claims, keeper)
+                .with_token_regression(refused, resource_claims, keeper),
             _ => refusal,
         }
     }
 
     /// The same where no floor counts, as under a rule that only observes.
-    pub(super) fn of_marks(refused: Refused, asks: &[Ask<'_>], keeper: &Keeper) -> Refusal {
+    pub(super) fn from_marks(
+        refused: AdmissionError,
+        resource_claims: &[FenceClaim<'_>],
+        keeper: &Keeper,
+    ) -> Refusal {
         match refused {
-            Refused::Stale { index, highest } => Refusal::compared(Reason::StaleToken, asks, index, highest),
-            Refused::Missing { index } => Refusal::missing(asks, index),
-            Refused::StepTooLarge { index, highest } => {
-                Refusal::compared(Reason::StepTooLarge, asks, index, highest)
+            AdmissionError::Stale { index, highest } => {
+                Refusal::compared(Reason::StaleToken, resource_claims, index, highest)
             }
-            Refused::Unknown { index } => {
+            AdmissionError::Missing { index } => Refusal::missing(resource_claims, index),
+            AdmissionError::StepTooLarge { index, highest } => {
+                Refusal::compared(Reason::StepTooLarge, resource_claims, index, highest)
+            }
+            AdmissionError::Unknown { index } => {
                 let detail = format!(
                     "this token does not hold {}; check that the job still holds a lock with this name",
-                    keeper.describe_lock(asks[index].name)
+                    keeper.describe_lock(resource_claims[index].name)
                 );
-                Refusal::new(Reason::UnknownToken, detail).about(asks, index)
+                Refusal::new(Reason::UnknownToken, detail).about(resource_claims, index)
             }
-            Refused::Unconfirmed { index } => {
+            AdmissionError::Unconfirmed { index } => {
                 let detail = format!(
                     "fencegate can't find out now who holds {}; try again",
-                    keeper.describe_lock(asks[index].name)
+                    keeper.describe_lock(resource_claims[index].name)
                 );
-                Refusal::new(Reason::StoreUnavailable, detail).about(asks, index)
+                Refusal::new(Reason::StoreUnavailable, detail).about(resource_claims, index)
             }
-            Refused::Overloaded => Refusal::new(
+            AdmissionError::Overloaded => Refusal::new(
                 Reason::Overloaded,
                 "too many requests are already waiting (max_waiting)",
             ),
-            Refused::Unstored => {
+            AdmissionError::Unstored => {
                 let detail = "the gate can't save the token now; fencegate keeps trying";
-                Refusal::new(Reason::StoreUnavailable, detail).about(asks, 0)
+                Refusal::new(Reason::StoreUnavailable, detail).about(resource_claims, 0)
             }
-            Refused::NotOwner => Refusal::not_owner(keeper),
+            AdmissionError::NotOwner => Refusal::not_owner(keeper),
         }
     }
 
     /// For a request that was admitted, and may not go on.
     #[must_use]
-    pub fn cut(cut: Cut, asks: &[Ask<'_>], keeper: &Keeper) -> Refusal {
+    pub fn cut(cut: FlightCut, resource_claims: &[FenceClaim<'_>], keeper: &Keeper) -> Refusal {
         match cut {
-            Cut::Stale { index, highest } => Refusal::compared(Reason::StaleToken, asks, index, highest),
-            Cut::Fenced { index } => Refusal::missing(asks, index),
-            Cut::Reset => Refusal::new(
+            FlightCut::Stale { index, highest } => {
+                Refusal::compared(Reason::StaleToken, resource_claims, index, highest)
+            }
+            FlightCut::Fenced { index } => Refusal::missing(resource_claims, index),
+            FlightCut::Reset => Refusal::new(
                 Reason::Draining,
                 "an operator is resetting the mark of this resource, or has renamed it",
             ),
-            Cut::NotOwner => Refusal::not_owner(keeper),
+            FlightCut::NotOwner => Refusal::not_owner(keeper),
         }
     }
 
     /// For a request that has waited for `drain_timeout`: for older writes, or for the store of the marks.
     #[must_use]
-    pub fn late(waits_for_the_store: bool, asks: &[Ask<'_>]) -> Refusal {
+    pub fn late(waits_for_the_store: bool, resource_claims: &[FenceClaim<'_>]) -> Refusal {
         let (reason, detail) = match waits_for_the_store {
             true => (Reason::StoreUnavailable, "the gate has not saved the token yet"),
             false => (
@@ -144,30 +152,33 @@ impl Refusal {
                 "older writes have not settled yet; the raise continues in the background",
             ),
         };
-        Refusal::new(reason, detail).about(asks, 0)
+        Refusal::new(reason, detail).about(resource_claims, 0)
     }
 
     /// Adds what a late request has waited for. A client learns no name of a gate, a host or a session.
-    pub(super) fn with_cause(mut self, asks: &[Ask<'_>], keeper: &Keeper) -> Refusal {
-        let mut all = asks
+    pub(super) fn with_cause(mut self, resource_claims: &[FenceClaim<'_>], keeper: &Keeper) -> Refusal {
+        let mut all = resource_claims
             .iter()
             .enumerate()
             .filter(|_| self.reason == Reason::Draining);
-        let Some((index, awaited)) = all.find_map(|(index, ask)| Some((index, keeper.awaited(ask.name)?.0)))
+        let Some((index, awaited)) =
+            all.find_map(|(index, resource_claim)| Some((index, keeper.blocker_of(resource_claim.name)?.0)))
         else {
             return self;
         };
         self.detail += &match awaited {
-            Awaited::Session => ", and waits for the end of an old session at the store".into(),
-            Awaited::EarlierRun => ", and waits for the writes of a gate that has not stopped cleanly".into(),
-            Awaited::LostMarks => ", and waits for writes from before the loss of the marks".into(),
-            Awaited::Gates => ", and waits for another gate".into(),
-            Awaited::AbandonedWrite => {
+            RaiseBlocker::Session => ", and waits for the end of an old session at the store".into(),
+            RaiseBlocker::EarlierRun => {
+                ", and waits for the writes of a gate that has not stopped cleanly".into()
+            }
+            RaiseBlocker::LostMarks => ", and waits for writes from before the loss of the marks".into(),
+            RaiseBlocker::Gates => ", and waits for another gate".into(),
+            RaiseBlocker::AbandonedWrite => {
                 ", and waits for a write whose client has left; `fencegate fences show` names it".into()
             }
-            Awaited::Closed(closed) => format!(", and waits for settle_after: {closed}"),
+            RaiseBlocker::Closed(closed) => format!(", and waits for settle_after: {closed}"),
         };
-        self.about(asks, index)
+        self.about(resource_claims, index)
     }
 
     /// This instance is not the owner, so it may not let fenced requests through.
@@ -179,12 +190,12 @@ impl Refusal {
 
     /// Adds the resource and the token of one of the asks.
     #[must_use]
-    pub fn about(mut self, asks: &[Ask<'_>], index: usize) -> Refusal {
-        if let Some(ask) = asks.get(index) {
+    pub fn about(mut self, resource_claims: &[FenceClaim<'_>], index: usize) -> Refusal {
+        if let Some(resource_claim) = resource_claims.get(index) {
             self.index = Some(index);
-            self.resource = Some(ask.name.to_owned());
-            self.token = match ask.claim {
-                Claim::Token(token) => Some(ask.format.show(token).to_string()),
+            self.resource = Some(resource_claim.name.to_owned());
+            self.token = match resource_claim.claim {
+                Claim::Token(token) => Some(resource_claim.format.show(token).to_string()),
                 Claim::Without { .. } => None,
             };
         }
@@ -193,7 +204,12 @@ impl Refusal {
 
     /// For the log, and for those who listen to events. The gate adds what only its protocol knows.
     #[must_use]
-    pub fn event<'a>(&'a self, listener: &'a str, client: IpAddr, keeper: &Keeper) -> events::Refusal<'a> {
+    pub fn event<'a>(
+        &'a self,
+        listener: &'a str,
+        client: IpAddr,
+        keeper: &Keeper,
+    ) -> events::RefusalDetails<'a> {
         let resource = self.resource.as_deref();
         let stale = resource.filter(|_| self.reason == Reason::StaleToken);
         let last_raise = |resource| {
@@ -201,19 +217,19 @@ impl Refusal {
                 .explain_stale(resource, self.highest.as_deref(), None, false)
                 .0
         };
-        events::Refusal {
+        events::RefusalDetails {
             listener,
             resource,
             token: self.token.as_deref(),
             highest: self.highest.as_deref(),
             last_raise: stale.and_then(last_raise),
             detail: &self.detail,
-            ..events::Refusal::new(self.reason, client)
+            ..events::RefusalDetails::new(self.reason, client)
         }
     }
 
     /// Whether the request with these claims would have changed the resource that the refusal is about.
-    pub(crate) fn is_of_a_write(&self, claims: &Claims) -> bool {
+    pub(crate) fn concerns_write(&self, claims: &RequestClaims) -> bool {
         let claim = self.index.and_then(|index| claims.get(index));
         claim.is_some_and(|claim| claim.write)
     }
@@ -224,16 +240,21 @@ impl Refusal {
     }
 
     /// Whether `highest` is above the tokens of the resource's lock service.
-    pub(crate) fn is_gone_back(&self) -> bool {
+    pub(crate) fn is_by_token_regression(&self) -> bool {
         self.detail.starts_with(WENT_BACK)
     }
 
     /// Names the lock service, if its tokens went back.
-    fn or_gone_back(mut self, refused: Refused, asks: &[Ask<'_>], keeper: &Keeper) -> Refusal {
-        if let Refused::Stale { index, highest } = refused
-            && let Some(ask) = asks.get(index)
-            && let (Claim::Token(token), Some(issuers)) = (ask.claim, keeper.issuers())
-            && let Some(service) = issuers.note_stale(ask.name, token, highest)
+    fn with_token_regression(
+        mut self,
+        refused: AdmissionError,
+        resource_claims: &[FenceClaim<'_>],
+        keeper: &Keeper,
+    ) -> Refusal {
+        if let AdmissionError::Stale { index, highest } = refused
+            && let Some(resource_claim) = resource_claims.get(index)
+            && let (Claim::Token(token), Some(issuers)) = (resource_claim.claim, keeper.issuers())
+            && let Some(service) = issuers.note_stale(resource_claim.name, token, highest)
         {
             self.detail = format!("{WENT_BACK} {service}: {}", self.detail);
         }
@@ -241,14 +262,14 @@ impl Refusal {
     }
 
     /// Names the floor, if the refusal comes from a floor and not from a mark.
-    fn or_by_floor(mut self, asks: &[Ask<'_>], keeper: &Keeper) -> Refusal {
-        let Some(ask) = self.index.and_then(|index| asks.get(index)) else {
+    fn with_floor(mut self, resource_claims: &[FenceClaim<'_>], keeper: &Keeper) -> Refusal {
+        let Some(resource_claim) = self.index.and_then(|index| resource_claims.get(index)) else {
             return self;
         };
-        let Some(floor) = keeper.fences.floor_of(ask.name, ask.format) else {
+        let Some(floor) = keeper.fences.floor_of(resource_claim.name, resource_claim.format) else {
             return self;
         };
-        let (resource, pattern) = (ask.name, floor.pattern);
+        let (resource, pattern) = (resource_claim.name, floor.pattern);
         let [token, highest] = [&self.token, &self.highest].map(|text| text.as_deref().unwrap_or_default());
         let what = match self.reason {
             Reason::StaleToken => format!("token {token} is lower than {highest}, the floor of {pattern}"),
@@ -261,24 +282,27 @@ impl Refusal {
         self
     }
 
-    fn missing(asks: &[Ask<'_>], index: usize) -> Refusal {
+    fn missing(resource_claims: &[FenceClaim<'_>], index: usize) -> Refusal {
         Refusal::new(
             Reason::MissingToken,
             "the resource is fenced, and the client sent no token",
         )
-        .about(asks, index)
+        .about(resource_claims, index)
     }
 
     /// For a token that does not fit the highest one seen: a stale one, or one that is too far above it.
-    fn compared(reason: Reason, asks: &[Ask<'_>], index: usize, highest: Token) -> Refusal {
-        let ask = asks.get(index);
-        let mut refusal = Refusal::new(reason, "").about(asks, index);
-        refusal.highest = ask.map(|ask| ask.format.show(highest).to_string());
+    fn compared(reason: Reason, resource_claims: &[FenceClaim<'_>], index: usize, highest: Token) -> Refusal {
+        let resource_claim = resource_claims.get(index);
+        let mut refusal = Refusal::new(reason, "").about(resource_claims, index);
+        refusal.highest =
+            resource_claim.map(|resource_claim| resource_claim.format.show(highest).to_string());
         let token = refusal.token.as_deref().unwrap_or_default();
         let highest = refusal.highest.as_deref().unwrap_or_default();
         let resource = refusal.resource.as_deref().unwrap_or_default();
         refusal.detail = if reason == Reason::StepTooLarge {
-            let max_step = ask.and_then(|ask| ask.max_step).unwrap_or_default();
+            let max_step = resource_claim
+                .and_then(|resource_claim| resource_claim.max_step)
+                .unwrap_or_default();
             format!(
                 "token {token} is more than max_step ({max_step}) above {highest}, the highest seen for {resource}; \
                  an operator can raise it"
@@ -295,9 +319,9 @@ impl Refusal {
 pub(crate) fn report(
     metrics: &Metrics,
     keeper: &Keeper,
-    stated: &Stated,
+    stated: &RawStatement,
     write: bool,
-    mut event: events::Refusal<'_>,
+    mut event: events::RefusalDetails<'_>,
 ) {
     let client = stated.decoded();
     // A rule that only observes has marks of its own, and their raises are not remembered.
@@ -308,9 +332,9 @@ pub(crate) fn report(
             event.last_raise = last_raise;
             remarks
         }
-        None => Remarks {
+        None => EventRemarks {
             client,
-            ..Remarks::default()
+            ..EventRemarks::default()
         },
     };
     metrics.refusal_with(event, &remarks);

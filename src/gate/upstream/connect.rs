@@ -7,22 +7,22 @@ use std::time::Duration;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpSocket, UnixStream};
 
-use crate::config::{Target, Upstream};
-use crate::net::{Stream, dial_with};
+use crate::config::{UpstreamConfig, UpstreamTarget};
+use crate::net::{NetStream, dial_with};
 
 /// Connects. The name is resolved anew each time, and the first of its addresses that answers counts.
 /// The connection is outside every pool and limit, so it is not for the requests of clients.
 ///
 /// # Errors
 /// No address could be connected within `connect_timeout`.
-pub async fn connect(upstream: &Upstream) -> io::Result<Stream> {
+pub async fn connect(upstream: &UpstreamConfig) -> io::Result<NetStream> {
     let attempt = async {
         match &upstream.url.target {
-            Target::Unix { path } => Ok(Stream::unix(UnixStream::connect(path).await?)),
-            Target::Tcp { port: 0, .. } => {
+            UpstreamTarget::Unix { path } => Ok(NetStream::unix(UnixStream::connect(path).await?)),
+            UpstreamTarget::Tcp { port: 0, .. } => {
                 Err(io::Error::other("it is not known which of the servers is meant"))
             }
-            Target::Tcp { host, port } => {
+            UpstreamTarget::Tcp { host, port } => {
                 let attempt = |address| connect_to(upstream, address);
                 dial_with((&**host, *port), upstream.connect_timeout, attempt).await
             }
@@ -37,12 +37,12 @@ pub async fn connect(upstream: &Upstream) -> io::Result<Stream> {
     })
 }
 
-async fn connect_to(upstream: &Upstream, address: SocketAddr) -> io::Result<Stream> {
+async fn connect_to(upstream: &UpstreamConfig, address: SocketAddr) -> io::Result<NetStream> {
     let socket = resetting_socket(address)?;
     socket.set_tcp_nodelay(true)?;
     let socket = TcpSocket::from_std_stream(socket.into()).connect(address).await?;
     match &upstream.tls {
-        None => Ok(Stream::tcp(socket)),
+        None => Ok(NetStream::tcp(socket)),
         Some(tls) => tls.connect(socket).await,
     }
 }
@@ -58,10 +58,10 @@ pub(super) fn resetting_socket(address: SocketAddr) -> io::Result<Socket> {
 
 /// Whether a new connection leads to the same server, with the same certificate, for as long as the
 /// configuration stays.
-pub(super) fn is_fixed(upstream: &Upstream) -> bool {
+pub(super) fn is_fixed(upstream: &UpstreamConfig) -> bool {
     upstream.tls.is_none()
         && match &upstream.url.target {
-            Target::Tcp { host, .. } => host.parse::<IpAddr>().is_ok(),
-            Target::Unix { .. } => true,
+            UpstreamTarget::Tcp { host, .. } => host.parse::<IpAddr>().is_ok(),
+            UpstreamTarget::Unix { .. } => true,
         }
 }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 /// The new holders that wait, and the sessions that could make room for them.
 #[derive(Debug, Default)]
-pub(crate) struct Demand {
+pub(crate) struct SlotDemand {
     waiting: AtomicUsize,
     /// A session enters before it looks at `waiting`, and a new holder wakes them after adding to that. The lock
     /// orders both, so one of them sees the other.
@@ -18,20 +18,20 @@ pub(crate) struct Demand {
 }
 
 /// One new holder's part of the demand. It ends when this is dropped.
-pub(crate) struct Waiting<'d>(&'d Demand);
+pub(crate) struct DemandGuard<'d>(&'d SlotDemand);
 
 /// One session's place among the watchers.
 pub(crate) struct DemandWatch {
-    demand: Arc<Demand>,
+    demand: Arc<SlotDemand>,
     number: usize,
 }
 
-impl Demand {
+impl SlotDemand {
     /// Wakes all watchers.
-    pub(crate) fn announce(&self) -> Waiting<'_> {
+    pub(crate) fn announce(&self) -> DemandGuard<'_> {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         self.watchers.lock().values().for_each(Waker::wake_by_ref);
-        Waiting(self)
+        DemandGuard(self)
     }
 
     /// From now on this task is woken for each new holder that begins to wait.
@@ -51,7 +51,7 @@ impl DemandWatch {
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for DemandGuard<'_> {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(1, Ordering::Relaxed);
     }

@@ -2,40 +2,40 @@
 
 use parking_lot::Mutex;
 
-use super::Conn;
+use super::UpstreamConn;
 
 /// Other threads lock it only to count the connections, or to close one whose slot they need.
-pub(super) type Idle = Mutex<IdleConns>;
+pub(super) type SharedIdleConns = Mutex<IdleConns>;
 
 /// In each stack, the connection that was used last is at the end.
 #[derive(Debug, Default)]
 pub(super) struct IdleConns {
-    pub(super) common: Vec<Conn>,
-    pub(super) reserved: Vec<Conn>,
+    pub(super) common: Vec<UpstreamConn>,
+    pub(super) reserved: Vec<UpstreamConn>,
 }
 
 impl IdleConns {
-    pub(super) fn push(&mut self, conn: Conn) {
+    pub(super) fn push(&mut self, conn: UpstreamConn) {
         self.stack(conn.is_reserved()).push(conn);
     }
 
     /// Prefers a reserved connection, if the request may have one.
-    pub(super) fn pop_newest(&mut self, may_be_reserved: bool) -> Option<Conn> {
+    pub(super) fn pop_newest(&mut self, may_be_reserved: bool) -> Option<UpstreamConn> {
         let is_reserved = may_be_reserved && !self.reserved.is_empty();
         self.stack(is_reserved).pop()
     }
 
-    pub(super) fn pop_oldest(&mut self, is_reserved: bool) -> Option<Conn> {
+    pub(super) fn pop_oldest(&mut self, is_reserved: bool) -> Option<UpstreamConn> {
         let stack = self.stack(is_reserved);
         (!stack.is_empty()).then(|| stack.remove(0))
     }
 
-    pub(super) fn remove_if(&mut self, is_unwanted: impl Fn(&mut Conn) -> bool) -> Vec<Conn> {
+    pub(super) fn remove_if(&mut self, is_unwanted: impl Fn(&mut UpstreamConn) -> bool) -> Vec<UpstreamConn> {
         let common = self.common.extract_if(.., &is_unwanted);
         common.chain(self.reserved.extract_if(.., &is_unwanted)).collect()
     }
 
-    fn stack(&mut self, is_reserved: bool) -> &mut Vec<Conn> {
+    fn stack(&mut self, is_reserved: bool) -> &mut Vec<UpstreamConn> {
         match is_reserved {
             true => &mut self.reserved,
             false => &mut self.common,

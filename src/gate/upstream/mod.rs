@@ -1,24 +1,24 @@
 //! The backend's side: connecting, keeping idle connections, sending.
 //!
-//! All bytes for a backend leave by the methods of [`Conn`]. These take the [`Flight`], so that forwarding
+//! All bytes for a backend leave by the methods of [`UpstreamConn`]. These take the [`Flight`], so that forwarding
 //! without an admission doesn't compile, and they ask the flight before each system call that could carry the
 //! last byte. A connection that is dropped is reset, so that the kernel sends nothing more of it (S6).
 //!
 //! A backend may pause reading for any time. `silence.rs` gives up one that acknowledges nothing. A stopped
 //! process resets nothing, so where another instance could take over, committed bytes must not wait in the
-//! kernel: see [`Stream::keep_to_window`].
+//! kernel: see [`NetStream::keep_to_window`].
 //!
-//! A backend can be several servers. `guide.rs` finds their primary, and `route.rs` resets the connections to an
+//! A backend can be several servers. `primary.rs` finds their primary, and `route.rs` resets the connections to an
 //! old one. `address.rs` finds a session's server again after its name has moved.
 
 mod address;
-mod asking;
 mod connect;
 pub(crate) mod demand;
-mod guide;
 mod idle;
 mod own_login;
+mod polling;
 mod pool;
+mod primary;
 mod probe;
 pub(crate) mod queued;
 mod reachability;
@@ -31,51 +31,52 @@ use std::future::poll_fn;
 use std::io;
 use std::time::{Duration, Instant};
 
-pub(crate) use self::address::{Lookout, RecordedAddress, Visit};
-pub(crate) use self::asking::{Member, PollError, PollTimes, Polled, keep_asking};
+pub(crate) use self::address::{ProbeTarget, RecordedAddress, SessionProber};
 pub use self::connect::connect;
-pub(crate) use self::guide::{Finding, Following, Guide, Search};
-pub(crate) use self::own_login::OwnLogin;
-pub use self::pool::{NoConn, Pool};
-pub use self::probe::{Amiss, probe};
-use self::route::Registration;
-pub(crate) use self::route::{Route, Whereabouts};
-pub(crate) use self::slots::Priority;
-pub use self::slots::{Slot, Slots, Use, limit_connections};
-pub(crate) use self::writable::{Role, Timeline, search_writable};
+pub(crate) use self::own_login::OwnLoginStatus;
+pub(crate) use self::polling::{PollError, PollResult, PollTimes, PolledServer, keep_polling};
+pub use self::pool::{PoolError, UpstreamPool};
+pub(crate) use self::primary::{PrimarySearch, PrimaryTracker, SearchHandle, UpstreamStatus};
+pub use self::probe::{UpstreamProbeError, probe};
+use self::route::RouteRegistration;
+pub(crate) use self::route::{ConnDestination, UpstreamRoute};
+pub(crate) use self::slots::ReservePriority;
+pub use self::slots::{ConnPurpose, ConnSlot, ConnSlots, limit_connections};
+pub(crate) use self::writable::{PostgresTimeline, ServerRole, search_writable};
 // The name that the first release had for it.
 use self::silence::SilenceWatch;
-use crate::base::Buf;
-use crate::marks::keeper::{Cut, Flight};
-use crate::net::{ClientTls, SplicePipe, Stream, TcpInfo};
-pub use QueuedRequest as Ride;
+use crate::base::ByteBuf;
+use crate::marks::keeper::{Flight, FlightCut};
+use crate::net::{ClientTls, NetStream, SplicePipe, TcpInfo};
+#[doc(hidden)]
+pub use crate::released::names::gate::upstream::*;
 
 /// One connection to the backend.
 #[derive(Debug)]
-pub struct Conn {
+pub struct UpstreamConn {
     /// These two stand before the stream, so that they are dropped first.
     silence: Option<SilenceWatch>,
-    registration: Option<Box<Registration>>,
-    stream: Stream,
+    registration: Option<Box<RouteRegistration>>,
+    stream: NetStream,
     /// How long the backend may owe an acknowledgement.
-    patience: Duration,
+    ack_timeout: Duration,
     /// The present request or session has committed a write, and another instance could take over.
     has_leased_write: bool,
     /// Bytes that came and were not taken yet.
-    pub inbox: Buf,
+    pub inbox: ByteBuf,
     /// How many bytes of the present request the socket took.
     sent: u64,
     /// It carried a request before this one.
     reused: bool,
     /// It belongs to one client.
-    own: bool,
+    is_bound: bool,
     idle_since: Instant,
     /// After this moment it doesn't go back to the pool.
     retires_at: Option<Instant>,
-    slot: Slot,
+    slot: ConnSlot,
 }
 
-/// One of several requests that stand behind each other in one outbox: see [`Conn::send_queued`].
+/// One of several requests that stand behind each other in one outbox: see [`UpstreamConn::send_queued`].
 #[derive(Debug)]
 pub struct QueuedRequest<'k> {
     /// The flight of this request.
@@ -91,11 +92,11 @@ pub struct QueuedRequest<'k> {
 const AGE_MAX: Duration = Duration::from_secs(60);
 
 /// A connection that was idle for longer is checked by a system call before it is used.
-const PAUSE: Duration = Duration::from_millis(10);
+const IDLE_CHECK_AFTER: Duration = Duration::from_millis(10);
 
 /// What became of an attempt to send.
 #[derive(Debug)]
-pub enum Sent {
+pub enum SendOutcome {
     /// Everything that was given has been taken.
     All,
     /// A part was taken; there is more to do at once.
@@ -103,34 +104,40 @@ pub enum Sent {
     /// The socket takes nothing now.
     Blocked,
     /// The flight may not send its last byte. The connection must be dropped.
-    Cut(Cut),
-    /// The connection is broken. [`Conn::sent`] says whether anything had been taken.
+    Cut(FlightCut),
+    /// The connection is broken. [`UpstreamConn::sent`] says whether anything had been taken.
     Broken(io::Error),
 }
 
-impl Sent {
-    fn of(result: io::Result<usize>, all_taken: bool) -> Sent {
+impl SendOutcome {
+    fn of(result: io::Result<usize>, all_taken: bool) -> SendOutcome {
         match result {
-            Ok(_) if all_taken => Sent::All,
-            Ok(_) => Sent::Part,
+            Ok(_) if all_taken => SendOutcome::All,
+            Ok(_) => SendOutcome::Part,
             Err(error) => match error.kind() {
-                io::ErrorKind::WouldBlock => Sent::Blocked,
-                io::ErrorKind::Interrupted => Sent::Part,
-                _ => Sent::Broken(error),
+                io::ErrorKind::WouldBlock => SendOutcome::Blocked,
+                io::ErrorKind::Interrupted => SendOutcome::Part,
+                _ => SendOutcome::Broken(error),
             },
         }
     }
 }
 
-impl Conn {
+impl UpstreamConn {
     /// Sends from the front of `outbox`. `last` says that the request ends with it; `first_byte` that the
     /// request is committed from its first byte on.
     ///
     /// The flight commits before a system call that could carry the deciding byte. If the socket did not take
     /// that byte, the commit is taken back right after the call: nothing is awaited in between.
-    pub fn send(&mut self, flight: &mut Flight<'_>, outbox: &mut Buf, last: bool, first_byte: bool) -> Sent {
+    pub fn send(
+        &mut self,
+        flight: &mut Flight<'_>,
+        outbox: &mut ByteBuf,
+        last: bool,
+        first_byte: bool,
+    ) -> SendOutcome {
         if outbox.is_empty() {
-            return Sent::All;
+            return SendOutcome::All;
         }
         self.write_once(flight, last, first_byte, |stream| {
             let result = stream
@@ -141,7 +148,12 @@ impl Conn {
     }
 
     /// Sends at most `len` bytes of `outbox`, which are not enough for the backend to carry out the request.
-    pub(crate) fn send_front(&mut self, flight: &mut Flight<'_>, outbox: &mut Buf, len: usize) -> Sent {
+    pub(crate) fn send_front(
+        &mut self,
+        flight: &mut Flight<'_>,
+        outbox: &mut ByteBuf,
+        len: usize,
+    ) -> SendOutcome {
         self.write_once(flight, false, false, |stream| {
             let result = stream.try_write(&outbox.filled()[..len]);
             (result.inspect(|taken| outbox.consume(*taken)), false)
@@ -154,14 +166,14 @@ impl Conn {
         flight.uncommit();
     }
 
-    /// As [`Conn::send`], for bytes in a pipe of the kernel's. A pipe that is dropped sends nothing of them.
+    /// As [`UpstreamConn::send`], for bytes in a pipe of the kernel's. A pipe that is dropped sends nothing of them.
     pub fn send_spliced(
         &mut self,
         flight: &mut Flight<'_>,
         pipe: &mut SplicePipe,
         last: bool,
         first_byte: bool,
-    ) -> Sent {
+    ) -> SendOutcome {
         self.write_once(flight, last, first_byte, |stream| {
             (pipe.pour(stream), pipe.is_empty())
         })
@@ -173,15 +185,15 @@ impl Conn {
         flight: &mut Flight<'_>,
         last: bool,
         first_byte: bool,
-        write: impl FnOnce(&mut Stream) -> (io::Result<usize>, bool),
-    ) -> Sent {
+        write: impl FnOnce(&mut NetStream) -> (io::Result<usize>, bool),
+    ) -> SendOutcome {
         let commits = last || first_byte;
         if commits && let Err(cut) = flight.commit() {
-            return Sent::Cut(cut);
+            return SendOutcome::Cut(cut);
         }
-        self.pace(commits && flight.is_leased_write());
+        self.set_send_mode(commits && flight.is_leased_write());
         let (result, all_taken) = write(&mut self.stream);
-        self.note_write();
+        self.record_write();
         if let Ok(taken) = result {
             // With TLS `taken` can be 0 although a part of a record has left.
             self.sent += taken.max(1) as u64;
@@ -194,22 +206,22 @@ impl Conn {
         if commits && !counts {
             flight.uncommit();
         }
-        Sent::of(result, all_taken)
+        SendOutcome::of(result, all_taken)
     }
 
     /// Sends from the front of `outbox`, in which these requests stand one behind the other, in this order.
     /// Each request commits before a system call that could carry its last byte. If the socket did not take
     /// that byte, the commit is taken back right after the call. Where a request may not commit, only the
-    /// bytes before it are sent. Once it stands at the front, the result is [`Sent::Cut`].
+    /// bytes before it are sent. Once it stands at the front, the result is [`SendOutcome::Cut`].
     ///
     /// With TLS, a record that the socket has taken in part can't be changed any more. If a request that ends
-    /// in it may not commit, nothing more of the record may be sent: the result is [`Sent::Cut`] too.
-    /// [`Stream::sealed`] tells whether this is the case. The connection must be dropped then.
+    /// in it may not commit, nothing more of the record may be sent: the result is [`SendOutcome::Cut`] too.
+    /// [`NetStream::sealed`] tells whether this is the case. The connection must be dropped then.
     pub fn send_queued<'r, 'k: 'r>(
         &mut self,
         requests: impl Iterator<Item = &'r mut QueuedRequest<'k>>,
-        outbox: &mut Buf,
-    ) -> Sent {
+        outbox: &mut ByteBuf,
+    ) -> SendOutcome {
         let requests = requests.map(|request| (&mut request.flight, request.begins..request.ends));
         self.send_in_order(requests, outbox)
     }
@@ -217,40 +229,40 @@ impl Conn {
     /// Decides whether the next write may leave bytes in the kernel for which the backend has no room yet. That
     /// is faster, and harmless before the commit point.
     #[inline]
-    fn pace(&mut self, commits_leased_write: bool) {
+    fn set_send_mode(&mut self, commits_leased_write: bool) {
         // An earlier request was answered, so none of its bytes counts any more.
         self.has_leased_write = commits_leased_write || self.has_leased_write && self.sent > 0;
         match self.has_leased_write {
-            true => self.stream.keep_to_window(self.patience),
+            true => self.stream.keep_to_window(self.ack_timeout),
             false => self.stream.leave_full_window(),
         }
     }
 
     #[inline]
-    fn note_write(&self) {
+    fn record_write(&self) {
         if let Some(silence) = &self.silence {
-            silence.note_write();
+            silence.record_write();
         }
     }
 
     /// Sends from the front of a session's `outbox`. Every byte may take effect, so the flight is asked each
     /// time.
-    pub fn carry(&mut self, flight: &mut Flight<'_>, outbox: &mut Buf) -> Sent {
+    pub fn carry(&mut self, flight: &mut Flight<'_>, outbox: &mut ByteBuf) -> SendOutcome {
         if outbox.is_empty() {
-            return Sent::All;
+            return SendOutcome::All;
         }
         match flight.go_on() {
             Ok(()) => self.send(flight, outbox, false, true),
-            Err(cut) => Sent::Cut(cut),
+            Err(cut) => SendOutcome::Cut(cut),
         }
     }
 
-    /// As [`Conn::carry`], for bytes that stand in a pipe of the kernel's. A pipe that is dropped sends
+    /// As [`UpstreamConn::carry`], for bytes that stand in a pipe of the kernel's. A pipe that is dropped sends
     /// nothing of them.
-    pub fn pour(&mut self, flight: &mut Flight<'_>, pipe: &mut SplicePipe) -> Sent {
+    pub fn pour(&mut self, flight: &mut Flight<'_>, pipe: &mut SplicePipe) -> SendOutcome {
         match flight.go_on() {
             Ok(()) => self.send_spliced(flight, pipe, false, true),
-            Err(cut) => Sent::Cut(cut),
+            Err(cut) => SendOutcome::Cut(cut),
         }
     }
 
@@ -258,14 +270,14 @@ impl Conn {
     ///
     /// # Errors
     /// Those of the socket; also where the flight was cut. The connection must be dropped.
-    pub async fn send_whole(&mut self, flight: &mut Flight<'_>, outbox: &mut Buf) -> io::Result<()> {
+    pub async fn send_whole(&mut self, flight: &mut Flight<'_>, outbox: &mut ByteBuf) -> io::Result<()> {
         loop {
             match self.send(flight, outbox, true, false) {
-                Sent::All => return Ok(()),
-                Sent::Part => {}
-                Sent::Blocked => poll_fn(|cx| self.stream.poll_write_ready(cx)).await,
-                Sent::Cut(_) => return Err(io::Error::other("a newer holder has arrived")),
-                Sent::Broken(error) => return Err(error),
+                SendOutcome::All => return Ok(()),
+                SendOutcome::Part => {}
+                SendOutcome::Blocked => poll_fn(|cx| self.stream.poll_write_ready(cx)).await,
+                SendOutcome::Cut(_) => return Err(io::Error::other("a newer holder has arrived")),
+                SendOutcome::Broken(error) => return Err(error),
             }
         }
     }
@@ -293,7 +305,7 @@ impl Conn {
     ///
     /// # Errors
     /// Those of the socket, `WouldBlock` among them.
-    pub fn read_into(&mut self, buf: &mut Buf, max: usize) -> io::Result<usize> {
+    pub fn read_into(&mut self, buf: &mut ByteBuf, max: usize) -> io::Result<usize> {
         debug_assert!(self.inbox.is_empty());
         self.stream.try_read(buf, max)
     }
@@ -312,7 +324,7 @@ impl Conn {
 
     /// The socket, for reading and for waiting.
     #[must_use]
-    pub fn stream(&self) -> &Stream {
+    pub fn stream(&self) -> &NetStream {
         &self.stream
     }
 
@@ -326,13 +338,13 @@ impl Conn {
     /// From now on it belongs to one client, because the backend has authenticated the connection and not the
     /// request.
     pub fn bind(&mut self) {
-        self.own = true;
+        self.is_bound = true;
     }
 
     /// Whether it belongs to one client.
     #[must_use]
     pub fn is_own(&self) -> bool {
-        self.own
+        self.is_bound
     }
 
     /// Notes that its last answer has come whole.
@@ -350,14 +362,14 @@ impl Conn {
         // After a short pause the runtime knows whether something has come, and the check costs no system
         // call. After a longer one the kernel is asked: a system call is cheap then, and a write on a closed
         // connection is not.
-        idle <= idle_max && self.stream.is_silent(idle >= PAUSE)
+        idle <= idle_max && self.stream.is_silent(idle >= IDLE_CHECK_AFTER)
     }
 
-    /// Starts TLS on a connection of [`Pool::without_tls`]. The caller has to limit the time.
+    /// Starts TLS on a connection of [`UpstreamPool::without_tls`]. The caller has to limit the time.
     ///
     /// # Errors
     /// The handshake failed, or unencrypted bytes came before it. Anybody on the way could have sent those.
-    pub async fn start_tls(mut self, tls: &ClientTls) -> io::Result<Conn> {
+    pub async fn start_tls(mut self, tls: &ClientTls) -> io::Result<UpstreamConn> {
         if !self.inbox.is_empty() {
             return Err(io::Error::other("unencrypted data came before the TLS handshake"));
         }
@@ -377,7 +389,7 @@ impl Conn {
         self.registration
             .iter()
             .try_for_each(|registration| registration.attach(&self.stream))?;
-        self.silence = SilenceWatch::start(&self.stream, self.patience)?;
+        self.silence = SilenceWatch::start(&self.stream, self.ack_timeout)?;
         Ok(self)
     }
 
@@ -392,15 +404,15 @@ impl Conn {
     /// # Errors
     /// Those of the socket.
     pub fn end_writes(&mut self) -> io::Result<()> {
-        self.stream.end_writes().inspect(|()| self.note_write())
+        self.stream.end_writes().inspect(|()| self.record_write())
     }
 
     /// For a connection that stays open although its flight ends. From now on a backend that pauses reading
     /// loses it, so that bytes which wait in the kernel don't outlast a doubt.
     pub(crate) fn allow_no_pause(&self) {
-        self.stream.give_up_after(self.patience);
+        self.stream.give_up_after(self.ack_timeout);
         // The kernel looks at that limit with its next probe, and after a long pause this comes too late.
-        let is_paused = |info: TcpInfo| info.unsent > 0 && info.since_sent >= self.patience / 2;
+        let is_paused = |info: TcpInfo| info.unsent > 0 && info.since_sent >= self.ack_timeout / 2;
         if let Some(socket) = self.stream.tcp_socket()
             && self.stream.tcp_info().is_some_and(is_paused)
         {
@@ -423,7 +435,7 @@ impl Conn {
     /// Closes a connection in order, instead of resetting it. Nothing may be under way on it.
     pub fn close(mut self) {
         (self.silence, self.registration) = (None, None);
-        self.stream.give_up_after(self.patience);
+        self.stream.give_up_after(self.ack_timeout);
         self.stream.forgive();
         self.stream.close();
     }
@@ -431,6 +443,6 @@ impl Conn {
 
 /// Stays below `settle_after`, so that bytes without an acknowledgement are dropped before a doubt could end
 /// (A4). It is never zero, which the kernel would take for no limit.
-fn patience(settle_after: Duration) -> Duration {
+fn ack_timeout(settle_after: Duration) -> Duration {
     (settle_after * 3 / 4).max(Duration::from_millis(1))
 }

@@ -4,7 +4,7 @@ use super::PollError;
 
 /// The result of one trial.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum OwnLogin {
+pub enum OwnLoginStatus {
     /// The listener has no such user.
     Absent,
     Works,
@@ -14,32 +14,32 @@ pub enum OwnLogin {
     Fails(String),
 }
 
-impl OwnLogin {
+impl OwnLoginStatus {
     /// For a login that has failed.
-    pub(crate) fn after(error: PollError) -> OwnLogin {
+    pub(crate) fn from_error(error: PollError) -> OwnLoginStatus {
         match error {
-            PollError::Refuses(_) | PollError::UserLimit(_) => {
-                OwnLogin::Fails(format!("the gate's own user can't log in: {error}"))
+            PollError::Refused(_) | PollError::UserLimit(_) => {
+                OwnLoginStatus::Fails(format!("the gate's own user can't log in: {error}"))
             }
-            PollError::Down | PollError::Silent(_) => OwnLogin::Unknown,
+            PollError::Down | PollError::NoResponse(_) => OwnLoginStatus::Unknown,
         }
     }
 
     /// For a user who has logged in, and lacks these rights.
-    pub(crate) fn lacking(rights: &[String]) -> OwnLogin {
+    pub(crate) fn lacking(rights: &[String]) -> OwnLoginStatus {
         match rights {
-            [] => OwnLogin::Works,
-            _ => OwnLogin::Fails(format!(
+            [] => OwnLoginStatus::Works,
+            _ => OwnLoginStatus::Fails(format!(
                 "the gate's own user lacks rights, so it can't end every old session; grant it {}, or name another user in upstream.username",
                 rights.join(" and ")
             )),
         }
     }
 
-    pub(crate) fn trouble(&self) -> Option<&str> {
+    pub(crate) fn error(&self) -> Option<&str> {
         match self {
-            OwnLogin::Fails(why) => Some(why),
-            OwnLogin::Absent | OwnLogin::Works | OwnLogin::Unknown => None,
+            OwnLoginStatus::Fails(why) => Some(why),
+            OwnLoginStatus::Absent | OwnLoginStatus::Works | OwnLoginStatus::Unknown => None,
         }
     }
 }

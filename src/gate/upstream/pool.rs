@@ -7,33 +7,33 @@ use std::time::{Duration, Instant};
 
 use super::address::{at_address, name_in};
 use super::connect::{connect, is_fixed};
-use super::demand::Demand;
-use super::idle::{Idle, IdleConns};
-use super::route::{Registration, Route, Whereabouts};
+use super::demand::SlotDemand;
+use super::idle::{IdleConns, SharedIdleConns};
+use super::route::{ConnDestination, RouteRegistration, UpstreamRoute};
 use super::silence::SilenceWatch;
-use super::slots::{Priority, Slot, Slots, Use};
-use super::{AGE_MAX, Conn};
-use crate::base::Buf;
-use crate::config::{Listener, Upstream};
-use crate::net::Stream;
+use super::slots::{ConnPurpose, ConnSlot, ConnSlots, ReservePriority};
+use super::{AGE_MAX, UpstreamConn};
+use crate::base::ByteBuf;
+use crate::config::{ListenerConfig, UpstreamConfig};
+use crate::net::NetStream;
 
 /// How long an idle connection is kept. Many servers close one after 5 s.
 const IDLE_MAX: Duration = Duration::from_secs(4);
 
 /// One core's connections to one backend. Nearly always only this core takes its lock, so that costs little.
 #[derive(Debug)]
-pub struct Pool {
+pub struct UpstreamPool {
     listener: Arc<str>,
-    upstream: Upstream,
-    route: Option<Arc<Route>>,
-    only_to: Option<Whereabouts>,
-    slots: Arc<Slots>,
-    idle: Arc<Idle>,
+    upstream: UpstreamConfig,
+    route: Option<Arc<UpstreamRoute>>,
+    only_to: Option<ConnDestination>,
+    slots: Arc<ConnSlots>,
+    idle: Arc<SharedIdleConns>,
 }
 
 /// Why there is no connection.
 #[derive(Debug, thiserror::Error)]
-pub enum NoConn {
+pub enum PoolError {
     /// `max_connections` are open.
     #[error("max_connections are open")]
     Full,
@@ -42,12 +42,12 @@ pub enum NoConn {
     Unreachable(#[from] io::Error),
 }
 
-impl Pool {
+impl UpstreamPool {
     /// To the backend of this listener, without connections yet.
     #[must_use]
-    pub fn new(listener: &Listener, slots: Arc<Slots>) -> Pool {
+    pub fn new(listener: &ListenerConfig, slots: Arc<ConnSlots>) -> UpstreamPool {
         let idle = slots.new_idle_list();
-        Pool {
+        UpstreamPool {
             listener: Arc::clone(&listener.name),
             upstream: listener.upstream.clone(),
             route: None,
@@ -58,19 +58,19 @@ impl Pool {
     }
 
     /// Its connections go where the route leads, and are reset when that changes.
-    pub(crate) fn along(self, route: Option<&Arc<Route>>) -> Pool {
+    pub(crate) fn with_route(self, route: Option<&Arc<UpstreamRoute>>) -> UpstreamPool {
         let route = route.cloned();
-        Pool { route, ..self }
+        UpstreamPool { route, ..self }
     }
 
     /// Its connections go where another connection of its route has gone, wherever the name leads now.
-    pub(crate) fn only_to(self, only_to: Option<Whereabouts>) -> Pool {
-        Pool { only_to, ..self }
+    pub(crate) fn only_to(self, only_to: Option<ConnDestination>) -> UpstreamPool {
+        UpstreamPool { only_to, ..self }
     }
 
     /// For connections to this address, which count towards the same limit.
-    pub(crate) fn at(&self, address: SocketAddr) -> Pool {
-        Pool {
+    pub(crate) fn at(&self, address: SocketAddr) -> UpstreamPool {
+        UpstreamPool {
             listener: Arc::clone(&self.listener),
             upstream: at_address(&self.upstream, address),
             route: None,
@@ -80,10 +80,10 @@ impl Pool {
         }
     }
 
-    /// For a protocol that begins without TLS, and then calls [`Conn::start_tls`].
+    /// For a protocol that begins without TLS, and then calls [`UpstreamConn::start_tls`].
     #[must_use]
-    pub fn without_tls(self) -> Pool {
-        Pool {
+    pub fn without_tls(self) -> UpstreamPool {
+        UpstreamPool {
             upstream: self.upstream.without_tls(),
             ..self
         }
@@ -91,21 +91,21 @@ impl Pool {
 
     /// The backend.
     #[must_use]
-    pub fn upstream(&self) -> &Upstream {
+    pub fn upstream(&self) -> &UpstreamConfig {
         &self.upstream
     }
 
     /// The connection that was used last, if one for this use is idle and still good.
     #[must_use]
-    pub fn take(&self, what: Use) -> Option<Conn> {
-        self.take_for(match what {
-            Use::FencedWrite => Priority::FencedWrite,
-            Use::Other => Priority::Other,
+    pub fn take(&self, purpose: ConnPurpose) -> Option<UpstreamConn> {
+        self.take_for(match purpose {
+            ConnPurpose::FencedWrite => ReservePriority::FencedWrite,
+            ConnPurpose::Other => ReservePriority::Other,
         })
     }
 
-    /// As [`Pool::take`]. A holder first gets the connections of [`Pool::keep_for`].
-    pub(crate) fn take_for(&self, priority: Priority) -> Option<Conn> {
+    /// As [`UpstreamPool::take`]. A holder first gets the connections of [`UpstreamPool::keep_for`].
+    pub(crate) fn take_for(&self, priority: ReservePriority) -> Option<UpstreamConn> {
         let may_be_reserved = self.slots.lends_reserve_to(priority);
         let mut idle = self.idle.lock();
         while let Some(mut conn) = idle.pop_newest(may_be_reserved) {
@@ -117,31 +117,31 @@ impl Pool {
         None
     }
 
-    /// Opens a new connection. It waits up to `patience` for a slot, and up to `connect_timeout` for the
+    /// Opens a new connection. It waits up to `timeout` for a slot, and up to `connect_timeout` for the
     /// connection.
     ///
     /// # Errors
-    /// [`NoConn`]; nothing was sent.
-    pub async fn connect(&self, what: Use, patience: Duration) -> Result<Conn, NoConn> {
-        let slot = self.slots.take(what, patience).await.ok_or(NoConn::Full)?;
+    /// [`PoolError`]; nothing was sent.
+    pub async fn connect(&self, purpose: ConnPurpose, timeout: Duration) -> Result<UpstreamConn, PoolError> {
+        let slot = self.slots.take(purpose, timeout).await.ok_or(PoolError::Full)?;
         let connected = match &self.route {
-            Some(route) => Box::pin(self.connect_along(route)).await,
+            Some(route) => Box::pin(self.connect_to_primary(route)).await,
             None => connect(&self.upstream).await.map(|stream| (stream, None)),
         };
-        let (stream, registration) = connected.inspect_err(|_| self.slots.reachability.note_failure())?;
-        self.slots.reachability.note_success();
+        let (stream, registration) = connected.inspect_err(|_| self.slots.reachability.record_failure())?;
+        self.slots.reachability.record_success();
         let now = Instant::now();
-        let patience = super::patience(self.upstream.settle_after);
-        let conn = Conn {
-            silence: SilenceWatch::start(&stream, patience)?,
+        let timeout = super::ack_timeout(self.upstream.settle_after);
+        let conn = UpstreamConn {
+            silence: SilenceWatch::start(&stream, timeout)?,
             registration,
             stream,
-            patience,
+            ack_timeout: timeout,
             has_leased_write: false,
-            inbox: Buf::default(),
+            inbox: ByteBuf::default(),
             sent: 0,
             reused: false,
-            own: false,
+            is_bound: false,
             idle_since: now,
             retires_at: (!is_fixed(&self.upstream)).then(|| now + AGE_MAX),
             slot,
@@ -153,7 +153,10 @@ impl Pool {
     }
 
     /// Waits up to `connect_timeout` for a primary, so that a short failover refuses no new client.
-    async fn connect_along(&self, route: &Arc<Route>) -> io::Result<(Stream, Option<Box<Registration>>)> {
+    async fn connect_to_primary(
+        &self,
+        route: &Arc<UpstreamRoute>,
+    ) -> io::Result<(NetStream, Option<Box<RouteRegistration>>)> {
         let registration = tokio::time::timeout(self.upstream.connect_timeout, route.registration()).await;
         let mut registration =
             registration.map_err(|_| io::Error::other("no server is known to be the primary"))?;
@@ -175,7 +178,7 @@ impl Pool {
 
     /// Logs that the backend can't be connected. Each request notices it, so most of these lines are left
     /// out.
-    pub fn note_unreachable(&self, error: &io::Error) {
+    pub fn record_unreachable(&self, error: &io::Error) {
         if let Some(left_out) = self.slots.unreachable.next() {
             let left_out = Some(left_out).filter(|lines| *lines > 0);
             let (listener, backend) = (&*self.listener, &self.upstream);
@@ -184,9 +187,9 @@ impl Pool {
     }
 
     /// For a few connections that don't count towards `max_connections`.
-    pub(crate) fn into_spare(self) -> Pool {
+    pub(crate) fn into_spare(self) -> UpstreamPool {
         let slots = self.slots.spare();
-        Pool { slots, ..self }
+        UpstreamPool { slots, ..self }
     }
 
     /// Whether no core has a connection of this listener.
@@ -195,34 +198,38 @@ impl Pool {
     }
 
     /// Whether the connection counts towards this pool's limit.
-    pub(crate) fn counts(&self, conn: &Conn) -> bool {
+    pub(crate) fn counts(&self, conn: &UpstreamConn) -> bool {
         Arc::ptr_eq(&self.slots, &conn.slot.slots)
     }
 
-    /// Makes a spare connection one of this pool, for fenced writes. It waits up to `patience` for a slot.
-    pub(crate) async fn take_over(&self, conn: &mut Conn, patience: Duration) -> Result<(), NoConn> {
-        let slot = self.slots.take(Use::FencedWrite, patience).await;
-        conn.slot = slot.ok_or(NoConn::Full)?;
+    /// Makes a spare connection one of this pool, for fenced writes. It waits up to `timeout` for a slot.
+    pub(crate) async fn take_over(
+        &self,
+        conn: &mut UpstreamConn,
+        timeout: Duration,
+    ) -> Result<(), PoolError> {
+        let slot = self.slots.take(ConnPurpose::FencedWrite, timeout).await;
+        conn.slot = slot.ok_or(PoolError::Full)?;
         Ok(())
     }
 
     /// A slot for a spare connection, if one is free now.
-    pub(crate) fn free_slot(&self, what: Use) -> Option<Slot> {
-        self.slots.try_take(what)
+    pub(crate) fn free_slot(&self, purpose: ConnPurpose) -> Option<ConnSlot> {
+        self.slots.try_take(purpose)
     }
 
     /// The same, but it waits up to `connect_timeout`.
-    pub(crate) async fn next_slot(&self, what: Use) -> Option<Slot> {
-        self.slots.take(what, self.upstream.connect_timeout).await
+    pub(crate) async fn next_slot(&self, purpose: ConnPurpose) -> Option<ConnSlot> {
+        self.slots.take(purpose, self.upstream.connect_timeout).await
     }
 
     /// The new holders that wait for a slot. All cores share it, also across reloads.
-    pub(crate) fn demand(&self) -> &Arc<Demand> {
+    pub(crate) fn demand(&self) -> &Arc<SlotDemand> {
         &self.slots.demand
     }
 
     /// Takes a connection back. Its last answer must have come whole.
-    pub fn put(&self, mut conn: Conn, now: Instant) {
+    pub fn put(&self, mut conn: UpstreamConn, now: Instant) {
         if conn.retires_at.is_some_and(|at| at <= now) {
             return conn.close();
         }
@@ -231,18 +238,18 @@ impl Pool {
         self.slots.announce_idle();
     }
 
-    /// As [`Pool::put`]. If a holder has used the connection, it is kept for holders.
+    /// As [`UpstreamPool::put`]. If a holder has used the connection, it is kept for holders.
     #[inline]
-    pub(crate) fn keep_for(&self, priority: Priority, mut conn: Conn, now: Instant) {
+    pub(crate) fn keep_for(&self, priority: ReservePriority, mut conn: UpstreamConn, now: Instant) {
         conn.slot.reserve_for(priority);
         self.put(conn, now);
     }
 
     /// Closes the connections that have been idle for too long.
     pub fn sweep(&self) {
-        let is_old = |conn: &mut Conn| conn.idle_since.elapsed() > IDLE_MAX;
+        let is_old = |conn: &mut UpstreamConn| conn.idle_since.elapsed() > IDLE_MAX;
         let old = self.idle.lock().remove_if(is_old);
-        old.into_iter().for_each(Conn::close);
+        old.into_iter().for_each(UpstreamConn::close);
     }
 
     /// Resets all idle connections.
@@ -253,6 +260,6 @@ impl Pool {
     /// Closes all idle connections.
     pub fn close(&self) {
         let idle = self.idle.lock().remove_if(|_| true);
-        idle.into_iter().for_each(Conn::close);
+        idle.into_iter().for_each(UpstreamConn::close);
     }
 }

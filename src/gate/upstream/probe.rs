@@ -10,13 +10,13 @@ use std::path::Path;
 use tokio::net::TcpSocket;
 
 use super::connect::{connect, resetting_socket};
-use crate::config::{Target, Upstream};
+use crate::config::{UpstreamConfig, UpstreamTarget};
 use crate::net::dial_with;
 
 /// What is wrong with a backend, and what would be right.
 #[derive(Debug, thiserror::Error)]
 #[error("{problem}{advice}")]
-pub struct Amiss {
+pub struct UpstreamProbeError {
     /// What was found.
     pub problem: Box<dyn Error + Send + Sync>,
     /// What to do about it: a text that follows the problem's. Empty where the problem's text says it
@@ -28,43 +28,43 @@ pub struct Amiss {
 /// certificate that is accepted.
 ///
 /// # Errors
-/// [`Amiss`].
-pub async fn probe(upstream: &Upstream) -> Result<(), Amiss> {
+/// [`UpstreamProbeError`].
+pub async fn probe(upstream: &UpstreamConfig) -> Result<(), UpstreamProbeError> {
     let found = match (&upstream.url.target, &upstream.tls) {
-        (Target::Unix { path }, _) => is_socket(path),
-        (Target::Tcp { host, port }, None) => {
-            let knocked = dial_with((&**host, *port), upstream.connect_timeout, try_connect);
-            let knocked = tokio::time::timeout(upstream.connect_timeout, knocked).await;
-            knocked.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into()))
+        (UpstreamTarget::Unix { path }, _) => is_socket(path),
+        (UpstreamTarget::Tcp { host, port }, None) => {
+            let connected = dial_with((&**host, *port), upstream.connect_timeout, try_connect);
+            let connected = tokio::time::timeout(upstream.connect_timeout, connected).await;
+            connected.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into()))
         }
-        (Target::Tcp { .. }, Some(_)) => connect(upstream).await.map(|stream| {
+        (UpstreamTarget::Tcp { .. }, Some(_)) => connect(upstream).await.map(|stream| {
             stream.forgive();
             stream.close();
         }),
     };
-    found.map_err(|error| Amiss::unreachable(error, upstream.tls.is_some()))
+    found.map_err(|error| UpstreamProbeError::unreachable(error, upstream.tls.is_some()))
 }
 
-impl Amiss {
-    /// For a backend that can't be connected. `secured`: the gate speaks TLS to it.
+impl UpstreamProbeError {
+    /// For a backend that can't be connected. `uses_tls`: the gate speaks TLS to it.
     #[must_use]
-    pub fn unreachable(error: io::Error, secured: bool) -> Amiss {
+    pub fn unreachable(error: io::Error, uses_tls: bool) -> UpstreamProbeError {
         let advice = match error.kind() {
             io::ErrorKind::ConnectionRefused => {
                 "; nothing listens there: start the store, or correct upstream.url"
             }
-            io::ErrorKind::TimedOut if secured => {
+            io::ErrorKind::TimedOut if uses_tls => {
                 "; is it a port for TLS? If so, correct upstream.url, or allow the connection in the firewall"
             }
             io::ErrorKind::TimedOut => {
                 "; nobody answers there within connect_timeout: correct upstream.url, or allow the connection in the firewall"
             }
-            io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof if secured => {
+            io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof if uses_tls => {
                 "; is it a port for TLS, and is its certificate signed by upstream.tls.ca_file and valid for upstream.tls.server_name?"
             }
             _ => "; check upstream.url and the network path to the store",
         };
-        Amiss {
+        UpstreamProbeError {
             problem: error.into(),
             advice,
         }

@@ -1,4 +1,4 @@
-//! Sends requests that stand behind each other in one outbox. Each has its own commit point: see [`Conn::send_queued`].
+//! Sends requests that stand behind each other in one outbox. Each has its own commit point: see [`UpstreamConn::send_queued`].
 //!
 //! The socket and the flights are behind traits, so that the simulation of a Redis session runs this very code.
 
@@ -7,24 +7,24 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use super::{Conn, Sent};
-use crate::base::Buf;
-use crate::marks::keeper::{Cut, Flight};
+use super::{SendOutcome, UpstreamConn};
+use crate::base::ByteBuf;
+use crate::marks::keeper::{Flight, FlightCut};
 
 /// The methods of a [`Flight`] for its commit point.
-pub(crate) trait Commit {
-    fn commit(&mut self) -> Result<(), Cut>;
+pub(crate) trait CommitPoint {
+    fn commit(&mut self) -> Result<(), FlightCut>;
     fn uncommit(&mut self);
     fn is_leased_write(&self) -> bool;
 }
 
 /// The sending side of a connection.
-pub(crate) trait Socket {
+pub(crate) trait SendSocket {
     /// How many bytes it has taken in all.
     fn sent(&self) -> u64;
-    /// See [`crate::net::Stream::sealed`].
+    /// See [`crate::net::NetStream::sealed`].
     fn sealed(&self) -> usize;
-    /// See [`crate::net::Stream::exact_len`].
+    /// See [`crate::net::NetStream::exact_len`].
     fn exact_len(&self, len: usize) -> usize;
     /// Makes one system call.
     fn write(&mut self, bytes: &[u8], commits_leased_write: bool) -> io::Result<usize>;
@@ -32,13 +32,13 @@ pub(crate) trait Socket {
 
 /// Each request comes with its flight, and with its place among all bytes for the socket.
 #[inline]
-pub(crate) fn send<'r, F: Commit + 'r>(
-    socket: &mut impl Socket,
+pub(crate) fn send<'r, F: CommitPoint + 'r>(
+    socket: &mut impl SendSocket,
     requests: impl Iterator<Item = (&'r mut F, Range<u64>)>,
-    outbox: &mut Buf,
-) -> Sent {
+    outbox: &mut ByteBuf,
+) -> SendOutcome {
     if outbox.is_empty() {
-        return Sent::All;
+        return SendOutcome::All;
     }
     let sent = socket.sent();
     let sealed = socket.sealed();
@@ -48,21 +48,21 @@ pub(crate) fn send<'r, F: Commit + 'r>(
     };
     let mut committed: SmallVec<[(&mut F, u64); 16]> = SmallVec::new();
     let mut commits_leased_write = false;
-    for (flight, place) in requests {
-        if place.end > sent + len as u64 {
+    for (flight, range) in requests {
+        if range.end > sent + len as u64 {
             break;
         }
         match flight.commit() {
             Ok(()) => {
                 commits_leased_write |= flight.is_leased_write();
-                committed.push((flight, place.end));
+                committed.push((flight, range.end));
             }
-            Err(cut) if sealed > 0 || place.start <= sent => {
+            Err(cut) if sealed > 0 || range.start <= sent => {
                 committed.into_iter().for_each(|(flight, _)| flight.uncommit());
-                return Sent::Cut(cut);
+                return SendOutcome::Cut(cut);
             }
             Err(_later) => {
-                len = usize::try_from(place.start - sent).map_or(len, |before| before.min(len));
+                len = usize::try_from(range.start - sent).map_or(len, |before| before.min(len));
                 break;
             }
         }
@@ -80,25 +80,25 @@ pub(crate) fn send<'r, F: Commit + 'r>(
     {
         flight.uncommit();
     }
-    Sent::of(result, outbox.is_empty())
+    SendOutcome::of(result, outbox.is_empty())
 }
 
-impl Conn {
-    /// As [`Conn::send_queued`], but each request is a flight and its place.
+impl UpstreamConn {
+    /// As [`UpstreamConn::send_queued`], but each request is a flight and its place.
     #[inline]
     pub(crate) fn send_in_order<'r, 'k: 'r>(
         &mut self,
         requests: impl Iterator<Item = (&'r mut Flight<'k>, Range<u64>)>,
-        outbox: &mut Buf,
-    ) -> Sent {
+        outbox: &mut ByteBuf,
+    ) -> SendOutcome {
         send(&mut ConnSocket(self), requests, outbox)
     }
 }
 
 /// It is private, because it writes without a flight.
-struct ConnSocket<'c>(&'c mut Conn);
+struct ConnSocket<'c>(&'c mut UpstreamConn);
 
-impl Socket for ConnSocket<'_> {
+impl SendSocket for ConnSocket<'_> {
     fn sent(&self) -> u64 {
         self.0.sent
     }
@@ -114,16 +114,16 @@ impl Socket for ConnSocket<'_> {
     #[inline]
     fn write(&mut self, bytes: &[u8], commits_leased_write: bool) -> io::Result<usize> {
         let conn = &mut *self.0;
-        conn.pace(commits_leased_write);
+        conn.set_send_mode(commits_leased_write);
         let result = conn.stream.try_write(bytes);
-        conn.note_write();
+        conn.record_write();
         result.inspect(|taken| conn.sent += *taken as u64)
     }
 }
 
-impl Commit for Flight<'_> {
+impl CommitPoint for Flight<'_> {
     #[inline]
-    fn commit(&mut self) -> Result<(), Cut> {
+    fn commit(&mut self) -> Result<(), FlightCut> {
         Flight::commit(self)
     }
 

@@ -19,11 +19,11 @@ pub(crate) struct Reachability {
 }
 
 impl Reachability {
-    pub(crate) fn note_success(&self) {
+    pub(crate) fn record_success(&self) {
         *self.recheck_at.lock() = None;
     }
 
-    pub(super) fn note_failure(&self) {
+    pub(super) fn record_failure(&self) {
         *self.recheck_at.lock() = Some(Instant::now() + RECHECK_PAUSE);
     }
 

@@ -14,91 +14,91 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::config::Url;
-use crate::net::Stream;
+use crate::config::UpstreamUrl;
+use crate::net::NetStream;
 
 /// The way from a listener to its server. It outlasts a reload that keeps `upstream.url`.
 #[derive(Debug)]
-pub struct Route {
-    is_followed: bool,
+pub struct UpstreamRoute {
+    follows_primary: bool,
     /// False between two fixed servers: a session then stays with its own.
     ends_earlier: bool,
-    state: Mutex<State>,
+    state: Mutex<UpstreamRouteState>,
     found: Notify,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    server: Option<Url>,
+struct UpstreamRouteState {
+    server: Option<UpstreamUrl>,
     /// Grows when a server is left.
-    term: u64,
+    generation: u64,
     left_at: Option<Instant>,
     /// The sockets of this term, by the numbers of their registrations.
     open: HashMap<u64, RawFd>,
     next: u64,
     /// The listener's routes before a reload changed its URL. Their sessions must not stay on an old primary.
-    earlier: Vec<Weak<Route>>,
+    earlier: Vec<Weak<UpstreamRoute>>,
     /// Where names have led, and when a connection there began or ended last. The latest is at the end.
-    reached: Vec<(Whereabouts, Instant)>,
+    reached: Vec<(ConnDestination, Instant)>,
 }
 
 /// Where a connection leads.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Whereabouts {
-    pub(super) server: Url,
+pub(crate) struct ConnDestination {
+    pub(super) server: UpstreamUrl,
     /// The address that the server's name has led to. `None` if the URL has no name.
     pub(super) address: Option<SocketAddr>,
 }
 
 /// Registers one connection with a route. It must be detached or dropped before the connection's socket is closed.
 #[derive(Debug)]
-pub(super) struct Registration {
-    route: Arc<Route>,
-    pub(super) to: Whereabouts,
-    term: u64,
+pub(super) struct RouteRegistration {
+    route: Arc<UpstreamRoute>,
+    pub(super) to: ConnDestination,
+    generation: u64,
     number: u64,
 }
 
-impl Route {
+impl UpstreamRoute {
     /// To the server of this URL, or to none yet if it names several. `before` is the listener's last route.
-    pub(crate) fn new(url: &Url, before: Option<&Arc<Route>>) -> Arc<Route> {
+    pub(crate) fn new(url: &UpstreamUrl, before: Option<&Arc<UpstreamRoute>>) -> Arc<UpstreamRoute> {
         let mut earlier = before.map_or_else(Vec::new, |before| before.state.lock().earlier.clone());
         earlier.extend(before.map(Arc::downgrade));
         earlier.retain(|route| route.strong_count() > 0);
-        let route = Route {
-            is_followed: url.names_several(),
-            ends_earlier: url.names_several() || before.is_some_and(|before| before.is_followed),
-            state: Mutex::new(State {
+        let route = UpstreamRoute {
+            follows_primary: url.has_several_servers(),
+            ends_earlier: url.has_several_servers() || before.is_some_and(|before| before.follows_primary),
+            state: Mutex::new(UpstreamRouteState {
                 earlier,
-                ..State::default()
+                ..UpstreamRouteState::default()
             }),
             found: Notify::new(),
         };
-        if !route.is_followed {
+        if !route.follows_primary {
             route.switch_to(Some(url));
         }
         Arc::new(route)
     }
 
     /// Whether the server is the primary among several.
-    pub(crate) fn is_followed(&self) -> bool {
-        self.is_followed
+    pub(crate) fn follows_primary(&self) -> bool {
+        self.follows_primary
     }
 
     /// The server of this moment.
-    pub(crate) fn server(&self) -> Option<Url> {
+    pub(crate) fn server(&self) -> Option<UpstreamUrl> {
         self.state.lock().server.clone()
     }
 
     /// The server, unless clients may still think that they have sessions on another one.
-    pub(crate) fn settled_server(&self) -> Option<Url> {
+    pub(crate) fn stable_server(&self) -> Option<UpstreamUrl> {
         let state = self.state.lock();
-        let is_settled = state.left_at.is_none_or(|at| at.elapsed() > UNSETTLED);
-        state.server.clone().filter(|_| is_settled)
+        let is_stable = state.left_at.is_none_or(|at| at.elapsed() > FAILOVER_WINDOW);
+        state.server.clone().filter(|_| is_stable)
     }
 
     /// Whether this server's name has led to this address, for a connection that began or ended a short while ago.
-    pub(super) fn has_reached(&self, server: &Url, address: IpAddr) -> bool {
+    pub(super) fn has_reached(&self, server: &UpstreamUrl, address: IpAddr) -> bool {
         self.state.lock().reached.iter().any(|(to, at)| {
             to.server == *server
                 && to.address.is_some_and(|it| it.ip() == address)
@@ -107,7 +107,7 @@ impl Route {
     }
 
     /// New connections go to this server from now on. Resets all connections to others, and gives their number.
-    pub(super) fn switch_to(&self, server: Option<&Url>) -> usize {
+    pub(super) fn switch_to(&self, server: Option<&UpstreamUrl>) -> usize {
         let mut state = self.state.lock();
         let mut closed = 0;
         if state.server.as_ref() != server {
@@ -126,20 +126,20 @@ impl Route {
     }
 
     /// Waits for a server, and gives the registration for a new connection to it. The caller has to limit the time.
-    pub(super) async fn registration(self: &Arc<Self>) -> Registration {
+    pub(super) async fn registration(self: &Arc<Self>) -> RouteRegistration {
         loop {
             let found = self.found.notified();
             {
                 let mut state = self.state.lock();
                 if let Some(server) = state.server.clone() {
                     state.next += 1;
-                    return Registration {
+                    return RouteRegistration {
                         route: Arc::clone(self),
-                        to: Whereabouts {
+                        to: ConnDestination {
                             server,
                             address: None,
                         },
-                        term: state.term,
+                        generation: state.generation,
                         number: state.next,
                     };
                 }
@@ -149,8 +149,8 @@ impl Route {
     }
 }
 
-impl State {
-    fn note_reached(&mut self, to: &Whereabouts) {
+impl UpstreamRouteState {
+    fn record_reached(&mut self, to: &ConnDestination) {
         if to.address.is_some() {
             self.reached.retain(|(known, _)| known != to);
             if self.reached.len() == REACHED_MAX {
@@ -164,7 +164,7 @@ impl State {
         if self.server.take().is_none() {
             return 0;
         }
-        self.term += 1;
+        self.generation += 1;
         self.left_at = Some(Instant::now());
         let open = std::mem::take(&mut self.open);
         for socket in open.values() {
@@ -179,39 +179,39 @@ impl State {
     }
 }
 
-impl Registration {
+impl RouteRegistration {
     /// From now on this connection is reset when its server is left.
     ///
     /// # Errors
     /// The server has been left already. The connection must be dropped.
-    pub(super) fn attach(&self, stream: &Stream) -> io::Result<()> {
+    pub(super) fn attach(&self, stream: &NetStream) -> io::Result<()> {
         let mut state = self.route.state.lock();
-        if state.term != self.term {
+        if state.generation != self.generation {
             return Err(io::Error::other("the server is no longer the primary"));
         }
-        state.note_reached(&self.to);
+        state.record_reached(&self.to);
         if let Some(socket) = stream.tcp_socket() {
             state.open.insert(self.number, socket.as_raw_fd());
         }
         Ok(())
     }
 
-    /// Undoes [`Registration::attach`].
+    /// Undoes [`RouteRegistration::attach`].
     pub(super) fn detach(&self) {
         let mut state = self.route.state.lock();
         state.open.remove(&self.number);
-        state.note_reached(&self.to);
+        state.record_reached(&self.to);
     }
 }
 
-impl Drop for Registration {
+impl Drop for RouteRegistration {
     fn drop(&mut self) {
         self.detach();
     }
 }
 
 /// How long after a failover a client may still not have noticed the end of its session.
-const UNSETTLED: Duration = Duration::from_secs(60);
+const FAILOVER_WINDOW: Duration = Duration::from_secs(60);
 /// After this time, an address that a name has lost may belong to a stranger.
 const REACHED_AGE_MAX: Duration = Duration::from_secs(600);
 /// The oldest of more addresses is forgotten.

@@ -14,82 +14,79 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 use socket2::SockRef;
 
-use crate::net::{Stream, TcpInfo};
+use crate::net::{NetStream, TcpInfo};
 use crate::observe::paced;
 
 /// A lost packet is sent again after 200 ms, and then needs some time for its answer.
-const PATIENCE_MIN: Duration = Duration::from_millis(500);
+const TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// Linux answers at most one probe in 500 ms. So two answers of a healthy backend can be 1.2 s apart.
-const PROBES_PATIENCE_MIN: Duration = Duration::from_millis(1500);
+const PROBES_TIMEOUT_MIN: Duration = Duration::from_millis(1500);
 
 /// The registration of one connection. It must be dropped before the connection's socket is closed.
 #[derive(Debug)]
-pub(super) struct SilenceWatch(Arc<Entry>);
+pub(super) struct SilenceWatch(Arc<SilenceEntry>);
 
 #[derive(Debug)]
-struct Entry {
+struct SilenceEntry {
     /// Bytes were written since the last look, or were still on their way then.
     is_busy: AtomicBool,
     /// `None` once the registration is dropped.
-    watched: Mutex<Option<Watched>>,
+    watched: Mutex<Option<WatchedSocket>>,
 }
 
 #[derive(Debug)]
-struct Watched {
+struct WatchedSocket {
     socket: RawFd,
-    silence: Silence,
+    silence: SilenceTimer,
     probes_often: bool,
 }
 
 /// What the thread has not picked up yet.
-struct Arrivals {
-    entries: Vec<Arc<Entry>>,
+struct NewSilenceEntries {
+    entries: Vec<Arc<SilenceEntry>>,
     /// The time between two looks. `None` until the thread runs.
     period: Option<Duration>,
 }
 
-static ARRIVALS: Mutex<Arrivals> = Mutex::new(Arrivals {
+static NEW_ENTRIES: Mutex<NewSilenceEntries> = Mutex::new(NewSilenceEntries {
     entries: Vec::new(),
     period: None,
 });
 static PERIOD_SHORTENED: Condvar = Condvar::new();
 
 impl SilenceWatch {
-    /// The connection is reset if its peer owes an acknowledgement for `patience`. `None` for a Unix socket.
-    pub(super) fn start(stream: &Stream, patience: Duration) -> io::Result<Option<SilenceWatch>> {
+    /// The connection is reset if its peer owes an acknowledgement for `timeout`. `None` for a Unix socket.
+    pub(super) fn start(stream: &NetStream, timeout: Duration) -> io::Result<Option<SilenceWatch>> {
         let Some(socket) = stream.tcp_socket() else {
             return Ok(None);
         };
-        let patience = patience.max(PATIENCE_MIN);
-        let entry = Arc::new(Entry {
+        let timeout = timeout.max(TIMEOUT_MIN);
+        let entry = Arc::new(SilenceEntry {
             is_busy: AtomicBool::new(false),
-            watched: Mutex::new(Some(Watched {
+            watched: Mutex::new(Some(WatchedSocket {
                 socket: socket.as_raw_fd(),
-                silence: Silence {
-                    patience,
-                    since: None,
-                },
+                silence: SilenceTimer { timeout, since: None },
                 probes_often: false,
             })),
         });
         // Three looks can be lost around the patience. Together they must stay within `settle_after`.
-        let period = (patience / 12).min(Duration::from_secs(1));
-        let mut arrivals = ARRIVALS.lock();
-        if arrivals.period.is_none() {
+        let period = (timeout / 12).min(Duration::from_secs(1));
+        let mut new_entries = NEW_ENTRIES.lock();
+        if new_entries.period.is_none() {
             std::thread::Builder::new().name("silence".into()).spawn(watch)?;
         }
-        if arrivals.period.is_none_or(|present| period < present) {
-            arrivals.period = Some(period);
+        if new_entries.period.is_none_or(|present| period < present) {
+            new_entries.period = Some(period);
             PERIOD_SHORTENED.notify_one();
         }
-        arrivals.entries.push(Arc::clone(&entry));
+        new_entries.entries.push(Arc::clone(&entry));
         Ok(Some(SilenceWatch(entry)))
     }
 
     /// To be called after each write.
     #[inline]
-    pub(super) fn note_write(&self) {
-        // Pairs with the swap in `Entry::look`, whose question to the kernel then sees this write.
+    pub(super) fn record_write(&self) {
+        // Pairs with the swap in `SilenceEntry::check`, whose question to the kernel then sees this write.
         self.0.is_busy.store(true, Ordering::Release);
     }
 }
@@ -103,32 +100,32 @@ impl Drop for SilenceWatch {
 fn watch() {
     let mut entries = Vec::new();
     loop {
-        let mut arrivals = ARRIVALS.lock();
-        let period = arrivals.period.unwrap_or_default();
-        PERIOD_SHORTENED.wait_for(&mut arrivals, period);
-        entries.append(&mut arrivals.entries);
-        drop(arrivals);
-        entries.retain(|entry| entry.look());
+        let mut new_entries = NEW_ENTRIES.lock();
+        let period = new_entries.period.unwrap_or_default();
+        PERIOD_SHORTENED.wait_for(&mut new_entries, period);
+        entries.append(&mut new_entries.entries);
+        drop(new_entries);
+        entries.retain(|entry| entry.check());
     }
 }
 
-impl Entry {
+impl SilenceEntry {
     /// Resets the connection if its peer is silent. False if the registration was dropped.
-    fn look(&self) -> bool {
+    fn check(&self) -> bool {
         let mut watched = self.watched.lock();
         let Some(watched) = &mut *watched else {
             return false;
         };
-        if self.is_busy.swap(false, Ordering::Acquire) && watched.look() {
+        if self.is_busy.swap(false, Ordering::Acquire) && watched.check() {
             self.is_busy.store(true, Ordering::Release);
         }
         true
     }
 }
 
-impl Watched {
+impl WatchedSocket {
     /// Returns whether bytes are still on their way.
-    fn look(&mut self) -> bool {
+    fn check(&mut self) -> bool {
         // SAFETY: the socket is open while it is registered, and the caller holds the registration's lock.
         let socket = unsafe { BorrowedFd::borrow_raw(self.socket) };
         let Some(info) = TcpInfo::of(socket).ok().filter(|info| info.is_alive) else {
@@ -137,7 +134,7 @@ impl Watched {
         if self.silence.is_too_long(&info, Instant::now()) {
             reset(socket);
         } else if info.unsent > 0 && !std::mem::replace(&mut self.probes_often, true) {
-            probe_every(socket, self.silence.patience / 6);
+            probe_every(socket, self.silence.timeout / 6);
         }
         info.has_queue()
     }
@@ -145,13 +142,13 @@ impl Watched {
 
 /// Measures for how long a peer has owed an acknowledgement.
 #[derive(Debug)]
-struct Silence {
-    patience: Duration,
+struct SilenceTimer {
+    timeout: Duration,
     /// The first look that found the peer in debt, with no acknowledgement since.
     since: Option<Instant>,
 }
 
-impl Silence {
+impl SilenceTimer {
     fn is_too_long(&mut self, info: &TcpInfo, now: Instant) -> bool {
         // A peer that is short of memory drops bytes and closes its window. It then answers each repetition.
         let has_declined = info.window == Some(0) && info.since_acknowledged <= info.since_sent;
@@ -161,8 +158,8 @@ impl Silence {
         let earlier = self.since.filter(|since| now - *since <= info.since_acknowledged);
         self.since = (owes_bytes || owes_probes).then(|| earlier.unwrap_or(now));
         match earlier {
-            Some(since) if owes_bytes => now - since >= self.patience,
-            Some(_) if owes_probes => info.since_acknowledged >= self.patience.max(PROBES_PATIENCE_MIN),
+            Some(since) if owes_bytes => now - since >= self.timeout,
+            Some(_) if owes_probes => info.since_acknowledged >= self.timeout.max(PROBES_TIMEOUT_MIN),
             Some(_) | None => false,
         }
     }
@@ -200,15 +197,12 @@ fn probe_every(socket: BorrowedFd<'_>, pause: Duration) {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{Silence, TcpInfo};
+    use super::{SilenceTimer, TcpInfo};
 
     /// Looks each second for a minute, with a patience of 6 s. Gives the second at which it gives up.
     fn gives_up(info_at: impl Fn(u64) -> TcpInfo) -> Option<u64> {
-        let (patience, start) = (seconds(6), Instant::now());
-        let mut silence = Silence {
-            patience,
-            since: None,
-        };
+        let (timeout, start) = (seconds(6), Instant::now());
+        let mut silence = SilenceTimer { timeout, since: None };
         (0..60).find(|second| silence.is_too_long(&info_at(*second), start + seconds(*second)))
     }
 
@@ -244,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn closed_window_is_given_up_only_if_several_probes_get_no_answer() {
+    fn closed_window_is_given_up_only_if_several_probes_get_no_response() {
         assert_eq!(gives_up(|second| probing(0, second)), None);
         assert_eq!(gives_up(|second| probing(1, second)), None);
         assert_eq!(gives_up(|second| probing(second, second)), Some(6));

@@ -14,22 +14,22 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::Conn;
-use super::demand::Demand;
-use super::idle::Idle;
+use super::UpstreamConn;
+use super::demand::SlotDemand;
+use super::idle::SharedIdleConns;
 use super::reachability::Reachability;
-use crate::config::Upstream;
+use crate::config::UpstreamConfig;
 use crate::marks::keeper::Flight;
-use crate::observe::{Occupancy, Pace, UpstreamLevels};
+use crate::observe::{LogRateLimiter, SlotOccupancy, UpstreamLevels};
 
 /// One connection of so many is reserved for fenced writes.
 const RESERVED_ONE_IN: usize = 8;
-/// So many connections of [`Slots::spare`] can be open beside `max_connections`.
+/// So many connections of [`ConnSlots::spare`] can be open beside `max_connections`.
 const SPARE_MAX: usize = 4;
 
 /// What a connection is wanted for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Use {
+pub enum ConnPurpose {
     /// A write that is bound to a fence, a session that makes such writes, or the first request of a new
     /// holder.
     FencedWrite,
@@ -37,21 +37,21 @@ pub enum Use {
     Other,
 }
 
-impl Use {
+impl ConnPurpose {
     /// For the request of this flight.
     #[must_use]
-    pub fn of(flight: &Flight<'_>) -> Use {
+    pub fn of(flight: &Flight<'_>) -> ConnPurpose {
         match flight.is_fenced_write() {
-            true => Use::FencedWrite,
-            false => Use::Other,
+            true => ConnPurpose::FencedWrite,
+            false => ConnPurpose::Other,
         }
     }
 }
 
 /// A request's right to the idle connections of the reserve.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Priority {
-    /// See [`Use::FencedWrite`].
+pub(crate) enum ReservePriority {
+    /// See [`ConnPurpose::FencedWrite`].
     FencedWrite,
     /// A read with the present token. It uses at most half of the reserve, so that slow reads can't shut writes out.
     HolderRead,
@@ -61,41 +61,41 @@ pub(crate) enum Priority {
 
 /// Counts the connections of all cores to one backend, and limits them.
 #[derive(Debug)]
-pub struct Slots {
+pub struct ConnSlots {
     /// For every use.
-    common: Share,
+    common: SlotCounter,
     /// For fenced writes, and for the idle connections of holders.
-    reserved: Share,
+    reserved: SlotCounter,
     /// The idle connections of each core. One of them is closed where another core needs its slot.
-    idle: Mutex<Vec<Weak<Idle>>>,
+    idle: Mutex<Vec<Weak<SharedIdleConns>>>,
     /// Limits the log lines that say that the backend can't be connected.
-    pub(super) unreachable: Pace,
+    pub(super) unreachable: LogRateLimiter,
     pub(crate) reachability: Reachability,
     /// Counts the spare connections.
-    spare: OnceLock<Arc<Slots>>,
-    pub(super) demand: Arc<Demand>,
+    spare: OnceLock<Arc<ConnSlots>>,
+    pub(super) demand: Arc<SlotDemand>,
 }
 
 /// A number of open connections, and its limit.
 #[derive(Debug)]
-struct Share {
+struct SlotCounter {
     open: AtomicUsize,
     open_max: AtomicUsize,
 }
 
-impl Share {
-    const fn new(open_max: usize) -> Share {
-        Share {
+impl SlotCounter {
+    const fn new(open_max: usize) -> SlotCounter {
+        SlotCounter {
             open: AtomicUsize::new(0),
             open_max: AtomicUsize::new(open_max),
         }
     }
 
-    fn enter(&self) -> bool {
-        self.enter_below(self.open_max.load(Ordering::Relaxed))
+    fn try_acquire(&self) -> bool {
+        self.try_acquire_below(self.open_max.load(Ordering::Relaxed))
     }
 
-    fn enter_below(&self, open_max: usize) -> bool {
+    fn try_acquire_below(&self, open_max: usize) -> bool {
         self.open
             .fetch_update(Ordering::AcqRel, Ordering::Acquire, |open| {
                 (open < open_max).then_some(open + 1)
@@ -104,12 +104,12 @@ impl Share {
     }
 
     /// Gives whether it was full.
-    fn leave(&self) -> bool {
+    fn release(&self) -> bool {
         self.open.fetch_sub(1, Ordering::AcqRel) >= self.open_max.load(Ordering::Relaxed)
     }
 
-    fn occupancy(&self, idle: usize) -> Occupancy {
-        Occupancy {
+    fn occupancy(&self, idle: usize) -> SlotOccupancy {
+        SlotOccupancy {
             // An idle connection may have been closed since it was counted.
             in_use: self.open.load(Ordering::Relaxed).saturating_sub(idle),
             max: self.open_max.load(Ordering::Relaxed),
@@ -122,9 +122,9 @@ impl Share {
 }
 
 /// The connections to all backends.
-static ALL: Share = Share::new(usize::MAX);
+static ALL: SlotCounter = SlotCounter::new(usize::MAX);
 /// The idle connections to all backends.
-static ALL_IDLE: Mutex<Vec<Weak<Idle>>> = Mutex::new(Vec::new());
+static ALL_IDLE: Mutex<Vec<Weak<SharedIdleConns>>> = Mutex::new(Vec::new());
 /// Tells requests that wait for a slot that one is free.
 static FREED: Notify = Notify::const_new();
 
@@ -135,19 +135,22 @@ pub fn limit_connections(open_max: usize) {
 
 /// The place of one open connection among the counted ones. Dropping it frees the place.
 #[derive(Debug)]
-pub struct Slot {
-    pub(super) slots: Arc<Slots>,
+pub struct ConnSlot {
+    pub(super) slots: Arc<ConnSlots>,
     pub(super) is_reserved: bool,
 }
 
-impl Slots {
+impl ConnSlots {
     /// For the connections to this backend. `before` are the backend and the slots of the listener's last
     /// gate. If the backend is the same, the connections of both gates count together.
     #[must_use]
-    pub fn of(upstream: &Upstream, before: Option<(&Upstream, &Arc<Slots>)>) -> Arc<Slots> {
+    pub fn of(
+        upstream: &UpstreamConfig,
+        before: Option<(&UpstreamConfig, &Arc<ConnSlots>)>,
+    ) -> Arc<ConnSlots> {
         let open_max = upstream.max_connections;
         let Some((_, slots)) = before.filter(|(before, _)| before.url == upstream.url) else {
-            return Slots::new(open_max);
+            return ConnSlots::new(open_max);
         };
         let reserved = reserved_of(open_max);
         slots
@@ -161,13 +164,13 @@ impl Slots {
 
     /// For at most `open_max` connections.
     #[must_use]
-    pub fn new(open_max: usize) -> Arc<Slots> {
+    pub fn new(open_max: usize) -> Arc<ConnSlots> {
         let reserved = reserved_of(open_max);
-        Arc::new(Slots {
-            common: Share::new(open_max - reserved),
-            reserved: Share::new(reserved),
+        Arc::new(ConnSlots {
+            common: SlotCounter::new(open_max - reserved),
+            reserved: SlotCounter::new(reserved),
             idle: Mutex::default(),
-            unreachable: Pace::new(),
+            unreachable: LogRateLimiter::new(),
             reachability: Reachability::default(),
             spare: OnceLock::new(),
             demand: Arc::default(),
@@ -192,8 +195,8 @@ impl Slots {
     }
 
     /// A list for one core's idle connections, in which the other cores can close one.
-    pub(super) fn new_idle_list(&self) -> Arc<Idle> {
-        let idle = Arc::new(Idle::default());
+    pub(super) fn new_idle_list(&self) -> Arc<SharedIdleConns> {
+        let idle = Arc::new(SharedIdleConns::default());
         for lists in [&self.idle, &ALL_IDLE] {
             let mut lists = lists.lock();
             // Each new configuration brings new pools, so the lists of old ones are removed here.
@@ -204,40 +207,40 @@ impl Slots {
     }
 
     /// The slots of the spare connections.
-    pub(super) fn spare(&self) -> Arc<Slots> {
-        Arc::clone(self.spare.get_or_init(|| Slots::new(SPARE_MAX)))
+    pub(super) fn spare(&self) -> Arc<ConnSlots> {
+        Arc::clone(self.spare.get_or_init(|| ConnSlots::new(SPARE_MAX)))
     }
 
     /// Takes a free slot, or closes an idle connection and takes its slot. If there is neither, it waits up
-    /// to `patience`.
-    pub(super) async fn take(self: &Arc<Self>, what: Use, patience: Duration) -> Option<Slot> {
+    /// to `timeout`.
+    pub(super) async fn take(self: &Arc<Self>, purpose: ConnPurpose, timeout: Duration) -> Option<ConnSlot> {
         let wait = async {
             loop {
                 let freed = FREED.notified();
-                if let Some(slot) = self.try_take(what) {
+                if let Some(slot) = self.try_take(purpose) {
                     return slot;
                 }
                 freed.await;
             }
         };
-        match self.try_take(what) {
+        match self.try_take(purpose) {
             Some(slot) => Some(slot),
-            None => tokio::time::timeout(patience, wait).await.ok(),
+            None => tokio::time::timeout(timeout, wait).await.ok(),
         }
     }
 
-    pub(super) fn try_take(self: &Arc<Self>, what: Use) -> Option<Slot> {
+    pub(super) fn try_take(self: &Arc<Self>, purpose: ConnPurpose) -> Option<ConnSlot> {
         loop {
-            let Some(is_reserved) = self.enter(what) else {
+            let Some(is_reserved) = self.try_count(purpose) else {
                 // This frees its slot.
-                pop_idle(&self.idle, what == Use::FencedWrite)?.close();
+                pop_idle(&self.idle, purpose == ConnPurpose::FencedWrite)?.close();
                 continue;
             };
-            if ALL.enter() {
+            if ALL.try_acquire() {
                 let slots = Arc::clone(self);
-                return Some(Slot { slots, is_reserved });
+                return Some(ConnSlot { slots, is_reserved });
             }
-            self.leave(is_reserved);
+            self.release(is_reserved);
             pop_idle(&ALL_IDLE, true)?.close();
         }
     }
@@ -245,40 +248,42 @@ impl Slots {
     pub(super) fn are_all_free(&self) -> bool {
         [&self.common, &self.reserved]
             .iter()
-            .all(|share| share.open.load(Ordering::Relaxed) == 0)
+            .all(|counter| counter.open.load(Ordering::Relaxed) == 0)
     }
 
     /// Counts one more connection, if there is room. Gives whether it is a reserved one.
-    fn enter(&self, what: Use) -> Option<bool> {
-        if self.common.enter() {
+    fn try_count(&self, purpose: ConnPurpose) -> Option<bool> {
+        if self.common.try_acquire() {
             return Some(false);
         }
-        (what == Use::FencedWrite && self.reserved.enter()).then_some(true)
+        (purpose == ConnPurpose::FencedWrite && self.reserved.try_acquire()).then_some(true)
     }
 
-    fn leave(&self, is_reserved: bool) {
-        let share = if is_reserved { &self.reserved } else { &self.common };
-        if share.leave() {
+    fn release(&self, is_reserved: bool) {
+        let counter = if is_reserved { &self.reserved } else { &self.common };
+        if counter.release() {
             FREED.notify_waiters();
         }
     }
 
     /// Whether such a request may take an idle connection of the reserve now.
     #[inline]
-    pub(super) fn lends_reserve_to(&self, priority: Priority) -> bool {
+    pub(super) fn lends_reserve_to(&self, priority: ReservePriority) -> bool {
         match priority {
-            Priority::FencedWrite => true,
-            Priority::HolderRead => self.reserved.open.load(Ordering::Relaxed) <= self.reserved_max(priority),
-            Priority::Other => false,
+            ReservePriority::FencedWrite => true,
+            ReservePriority::HolderRead => {
+                self.reserved.open.load(Ordering::Relaxed) <= self.reserved_max(priority)
+            }
+            ReservePriority::Other => false,
         }
     }
 
     #[inline]
-    fn reserved_max(&self, priority: Priority) -> usize {
+    fn reserved_max(&self, priority: ReservePriority) -> usize {
         match priority {
-            Priority::FencedWrite => self.reserved.open_max.load(Ordering::Relaxed),
-            Priority::HolderRead => self.reserved.open_max.load(Ordering::Relaxed) / 2,
-            Priority::Other => 0,
+            ReservePriority::FencedWrite => self.reserved.open_max.load(Ordering::Relaxed),
+            ReservePriority::HolderRead => self.reserved.open_max.load(Ordering::Relaxed) / 2,
+            ReservePriority::Other => 0,
         }
     }
 
@@ -297,7 +302,7 @@ fn reserved_of(open_max: usize) -> usize {
 }
 
 /// An old idle connection. A reserved one is the last choice.
-fn pop_idle(lists: &Mutex<Vec<Weak<Idle>>>, may_be_reserved: bool) -> Option<Conn> {
+fn pop_idle(lists: &Mutex<Vec<Weak<SharedIdleConns>>>, may_be_reserved: bool) -> Option<UpstreamConn> {
     let lists = lists.lock();
     let oldest = |is_reserved| {
         let mut lists = lists.iter().filter_map(Weak::upgrade);
@@ -309,27 +314,27 @@ fn pop_idle(lists: &Mutex<Vec<Weak<Idle>>>, may_be_reserved: bool) -> Option<Con
     }
 }
 
-impl Slot {
+impl ConnSlot {
     /// Moves into the reserve, if that has room for such a request. This frees a common place.
     #[inline]
-    pub(super) fn reserve_for(&mut self, priority: Priority) {
+    pub(super) fn reserve_for(&mut self, priority: ReservePriority) {
         let slots = &self.slots;
-        if !self.is_reserved && slots.reserved.enter_below(slots.reserved_max(priority)) {
-            slots.leave(false);
+        if !self.is_reserved && slots.reserved.try_acquire_below(slots.reserved_max(priority)) {
+            slots.release(false);
             self.is_reserved = true;
         }
     }
 
     /// The connection counts here from now on, and its earlier place is free.
-    pub(crate) fn give_to(self, conn: &mut Conn) {
+    pub(crate) fn give_to(self, conn: &mut UpstreamConn) {
         conn.slot = self;
     }
 }
 
-impl Drop for Slot {
+impl Drop for ConnSlot {
     fn drop(&mut self) {
-        let was_full = ALL.leave();
-        self.slots.leave(self.is_reserved);
+        let was_full = ALL.release();
+        self.slots.release(self.is_reserved);
         if was_full {
             FREED.notify_waiters();
         }

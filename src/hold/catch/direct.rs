@@ -2,17 +2,17 @@
 
 use std::net::SocketAddr;
 
-use super::servers::Servers;
-use super::table::Table;
+use super::servers::ResolvedAddresses;
+use super::table::CatchTable;
 use super::{CatchError, items};
-use crate::base::addresses::Addresses;
+use crate::base::addresses::AddressSet;
 use crate::hold::say::say;
 
 /// The addresses of all `--direct` together.
-pub(in crate::hold) struct Direct(Vec<Addresses>);
+pub(in crate::hold) struct DirectAddresses(Vec<AddressSet>);
 
 /// The same with their names resolved.
-pub(super) struct Allowed(Vec<Servers>);
+pub(super) struct AllowedServers(Vec<ResolvedAddresses>);
 
 /// The job has tried to connect to an address that neither option names.
 #[derive(Debug, thiserror::Error)]
@@ -23,27 +23,27 @@ pub(super) struct Allowed(Vec<Servers>);
     upstream.destinations",
     address.port()
 )]
-pub(super) struct Unlisted {
+pub(super) struct UnlistedAddressError {
     pub(super) address: SocketAddr,
 }
 
-impl Direct {
+impl DirectAddresses {
     /// `None` if the option isn't given.
-    pub(in crate::hold) fn read(lists: &[String]) -> Result<Option<Direct>, CatchError> {
+    pub(in crate::hold) fn read(lists: &[String]) -> Result<Option<DirectAddresses>, CatchError> {
         let all = lists.iter().flat_map(|list| items(list));
         let (nones, others): (Vec<_>, Vec<_>) = all.partition(|item| *item == "none");
-        let addresses: Option<Vec<_>> = others.into_iter().map(Addresses::read).collect();
+        let addresses: Option<Vec<_>> = others.into_iter().map(AddressSet::read).collect();
         let addresses = addresses.ok_or(CatchError::DirectForm)?;
         if !nones.is_empty() && !addresses.is_empty() {
             return Err(CatchError::NoneWithAddresses);
         }
-        Ok((!lists.is_empty()).then_some(Direct(addresses)))
+        Ok((!lists.is_empty()).then_some(DirectAddresses(addresses)))
     }
 
-    pub(super) fn resolve(&self, table: &Table) -> Result<Allowed, CatchError> {
+    pub(super) fn resolve(&self, table: &CatchTable) -> Result<AllowedServers, CatchError> {
         let mut all = Vec::new();
         for given in &self.0 {
-            let servers = Servers::look_up(given)
+            let servers = ResolvedAddresses::look_up(given)
                 .map_err(|error| CatchError::DirectUnresolved(given.clone(), error))?;
             if let Some(caught) = table.covering(&servers) {
                 say!(
@@ -52,13 +52,13 @@ impl Direct {
             }
             all.push(servers);
         }
-        Ok(Allowed(all))
+        Ok(AllowedServers(all))
     }
 }
 
-impl Allowed {
+impl AllowedServers {
     /// If no server has this canonical address, the names are resolved again first.
-    pub(super) fn check(&mut self, address: SocketAddr) -> Result<(), Unlisted> {
+    pub(super) fn check(&mut self, address: SocketAddr) -> Result<(), UnlistedAddressError> {
         if self.0.iter().any(|servers| servers.contains(address)) {
             return Ok(());
         }
@@ -68,6 +68,6 @@ impl Allowed {
                 return Ok(());
             }
         }
-        Err(Unlisted { address })
+        Err(UnlistedAddressError { address })
     }
 }

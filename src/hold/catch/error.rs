@@ -2,9 +2,9 @@
 
 use std::io;
 
-use crate::base::addresses::Addresses;
+use crate::base::addresses::AddressSet;
 use crate::endpoint::UrlError;
-use crate::hold::Stop;
+use crate::hold::HoldError;
 
 /// The arguments are wrong, or don't fit this machine.
 #[derive(Debug, thiserror::Error)]
@@ -15,18 +15,18 @@ pub(in crate::hold) enum CatchError {
     )]
     Form,
     #[error("--catch {0}: {1}")]
-    Gate(Addresses, #[source] UrlError),
+    Gate(AddressSet, #[source] UrlError),
     #[error("--catch {0} lacks the resource, as tcp://gate:7000/events")]
-    NoResource(Addresses),
+    NoResource(AddressSet),
     #[error(
         "--catch {0} would send the traffic of many servers to one store; name that store as HOST:PORT, \
         or use a tcp:// listener with upstream.destinations"
     )]
-    ManyHosts(Addresses),
+    ManyHosts(AddressSet),
     #[error("--catch {0}: the name can't be resolved: {1}. Correct it, or give CIDR:PORT or *:PORT")]
-    Unresolved(Addresses, #[source] io::Error),
+    Unresolved(AddressSet, #[source] io::Error),
     #[error("--catch {0} and --catch {1} have the same address, but a connection can go to only one gate")]
-    SameAddress(Addresses, Addresses),
+    SameAddress(AddressSet, AddressSet),
     #[error(
         "--direct needs none or ADDRESS[,ADDRESS…], where each ADDRESS is HOST:PORT, CIDR:PORT or *:PORT"
     )]
@@ -34,7 +34,7 @@ pub(in crate::hold) enum CatchError {
     #[error("--direct has both none and addresses; remove none")]
     NoneWithAddresses,
     #[error("--direct {0}: the name can't be resolved: {1}. Correct it, or give CIDR:PORT")]
-    DirectUnresolved(Addresses, #[source] io::Error),
+    DirectUnresolved(AddressSet, #[source] io::Error),
     #[error("--catch can't work here: {0}. Use --via in its place")]
     Unsupported(#[from] io::Error),
     #[error(
@@ -44,8 +44,8 @@ pub(in crate::hold) enum CatchError {
     Forbidden(&'static str),
 }
 
-impl From<CatchError> for Stop {
-    fn from(error: CatchError) -> Stop {
-        Stop::failed(error.to_string())
+impl From<CatchError> for HoldError {
+    fn from(error: CatchError) -> HoldError {
+        HoldError::failed(error.to_string())
     }
 }

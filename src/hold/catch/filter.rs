@@ -9,7 +9,7 @@ use libc::{BPF_JEQ, BPF_JGE, BPF_JSET, c_long, c_ulong, seccomp_data, sock_filte
 
 use super::CatchError;
 
-type Program = Vec<sock_filter>;
+type BpfProgram = Vec<sock_filter>;
 
 /// The kernel's number for this architecture, and the calls by which its 32-bit programs could connect: `connect`,
 /// `sendto`, `sendmsg`, `sendmmsg`, and on x86 `socketcall`.
@@ -30,18 +30,18 @@ pub(super) fn is_native(call: &seccomp_data) -> bool {
 
 /// What the filter reports beside `connect`.
 #[derive(Clone, Copy)]
-pub(super) struct Reports {
+pub(super) struct InterceptedCalls {
     /// The calls that [`super::sockets`] needs to make the job's sockets.
     pub(super) new_sockets: bool,
     /// `getpeername`.
     pub(super) peer_names: bool,
 }
 
-fn program(reports: Reports) -> io::Result<Program> {
+fn program(intercepted: InterceptedCalls) -> io::Result<BpfProgram> {
     let (own, foreign) = ARCHITECTURE.ok_or_else(|| io::Error::other("it needs x86-64 or arm64"))?;
-    let allow = give(libc::SECCOMP_RET_ALLOW);
-    let report = give(libc::SECCOMP_RET_USER_NOTIF);
-    let fail = |code: i32| give(libc::SECCOMP_RET_ERRNO | code.cast_unsigned());
+    let allow = return_action(libc::SECCOMP_RET_ALLOW);
+    let report = return_action(libc::SECCOMP_RET_USER_NOTIF);
+    let fail = |code: i32| return_action(libc::SECCOMP_RET_ERRNO | code.cast_unsigned());
     let on = |call: c_long, then: &[sock_filter]| when(BPF_JEQ, call as u32, then);
     let argument = |at: usize| load(offset_of!(seccomp_data, args) + 8 * at);
     let number = load(offset_of!(seccomp_data, nr));
@@ -59,10 +59,10 @@ fn program(reports: Reports) -> io::Result<Program> {
     ] {
         native.extend(on(call, &[&argument(flags_at)[..], &fast_open, &allow].concat()));
     }
-    if reports.peer_names {
+    if intercepted.peer_names {
         native.extend(on(libc::SYS_getpeername, &report));
     }
-    if reports.new_sockets {
+    if intercepted.new_sockets {
         let families = [libc::AF_INET, libc::AF_INET6].map(|family| on(family.into(), &report));
         native.extend(on(
             libc::SYS_socket,
@@ -92,12 +92,15 @@ fn program(reports: Reports) -> io::Result<Program> {
 }
 
 /// Puts the calling thread under the filter, and returns the descriptor that gets its reports.
-pub(super) fn install(mut reports: Reports) -> Result<OwnedFd, CatchError> {
+pub(super) fn install(mut intercepted: InterceptedCalls) -> Result<OwnedFd, CatchError> {
     // With this flag of Linux 5.19, no signal interrupts a call that `hold` has begun to serve.
     let mut flags = libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV;
     let mut may_gain_privileges = true;
     loop {
-        let error = match set_filter(&program(reports)?, flags | libc::SECCOMP_FILTER_FLAG_NEW_LISTENER) {
+        let error = match set_filter(
+            &program(intercepted)?,
+            flags | libc::SECCOMP_FILTER_FLAG_NEW_LISTENER,
+        ) {
             Ok(listener) => return Ok(listener),
             Err(error) => error,
         };
@@ -105,7 +108,7 @@ pub(super) fn install(mut reports: Reports) -> Result<OwnedFd, CatchError> {
             Some(libc::EINVAL) if flags != 0 => {
                 flags = 0;
                 // `hold` could write the answer into memory that an interrupted thread uses for something else.
-                reports.peer_names = false;
+                intercepted.peer_names = false;
             }
             Some(libc::EACCES) if std::mem::take(&mut may_gain_privileges) => {
                 rustix::thread::set_no_new_privs(true).map_err(io::Error::from)?;
@@ -146,21 +149,21 @@ fn set_filter(program: &[sock_filter], flags: c_ulong) -> io::Result<OwnedFd> {
 }
 
 /// Loads 32 bits of the call's data.
-fn load(offset: usize) -> Program {
+fn load(offset: usize) -> BpfProgram {
     instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, offset as u32, 0)
 }
 
-fn give(action: u32) -> Program {
+fn return_action(action: u32) -> BpfProgram {
     instruction(libc::BPF_RET, action, 0)
 }
 
 /// Skips `then`, unless the loaded value passes the test.
-fn when(test: u32, value: u32, then: &[sock_filter]) -> Program {
+fn when(test: u32, value: u32, then: &[sock_filter]) -> BpfProgram {
     let skipped = u8::try_from(then.len()).expect("the program is short");
     [&instruction(libc::BPF_JMP | test, value, skipped), then].concat()
 }
 
-fn instruction(code: u32, k: u32, jf: u8) -> Program {
+fn instruction(code: u32, k: u32, jf: u8) -> BpfProgram {
     let code = code as u16;
     let jt = 0;
     vec![sock_filter { code, jt, jf, k }]

@@ -12,22 +12,22 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use super::servers::Servers;
-use crate::base::addresses::Addresses;
+use super::servers::ResolvedAddresses;
+use crate::base::addresses::AddressSet;
 use crate::hold::say::say;
 
 #[derive(Default)]
-pub(super) struct OldAddresses {
-    queue: Mutex<Queue>,
+pub(super) struct OldAddressChecker {
+    queue: Mutex<LookupQueue>,
     changed: Condvar,
 }
 
 #[derive(Default)]
-struct Queue {
+struct LookupQueue {
     /// One entry for each address at most, and the number of caught addresses is limited.
-    waiting: Vec<Used>,
+    waiting: Vec<UsedAddress>,
     /// The entries whose names are being looked up.
-    asked: Vec<Used>,
+    in_progress: Vec<UsedAddress>,
     /// These have had their warning.
     old: HashSet<SocketAddr>,
     has_job_ended: bool,
@@ -35,24 +35,24 @@ struct Queue {
 
 /// An address that the job has connected to.
 #[derive(Clone)]
-pub(super) struct Used {
+pub(super) struct UsedAddress {
     pub(super) address: SocketAddr,
     /// The name for which it is caught.
-    pub(super) name: Addresses,
+    pub(super) name: AddressSet,
     /// The rest of that `--catch`. The nodes of a cluster may exchange their addresses.
-    pub(super) others: Vec<Addresses>,
+    pub(super) others: Vec<AddressSet>,
 }
 
-impl OldAddresses {
+impl OldAddressChecker {
     /// The thread ends with the process, because a lookup can't be cancelled.
-    pub(super) fn start() -> io::Result<Arc<OldAddresses>> {
-        let shared = Arc::new(OldAddresses::default());
+    pub(super) fn start() -> io::Result<Arc<OldAddressChecker>> {
+        let shared = Arc::new(OldAddressChecker::default());
         let own = Arc::clone(&shared);
         thread::Builder::new().spawn(move || own.serve())?;
         Ok(shared)
     }
 
-    pub(super) fn check_soon(&self, used: Used) {
+    pub(super) fn check_soon(&self, used: UsedAddress) {
         let mut queue = self.queue.lock();
         let is_waiting = queue.waiting.iter().any(|other| other.address == used.address);
         if !is_waiting && !queue.old.contains(&used.address) {
@@ -89,33 +89,33 @@ impl OldAddresses {
         }
     }
 
-    fn next_round(&self, pause: Duration) -> Vec<Used> {
+    fn next_round(&self, pause: Duration) -> Vec<UsedAddress> {
         let mut queue = self.queue.lock();
-        queue.asked.clear();
+        queue.in_progress.clear();
         self.changed.notify_all();
         self.changed
             .wait_while_for(&mut queue, |queue| !queue.has_job_ended, pause);
         self.changed
             .wait_while(&mut queue, |queue| queue.waiting.is_empty());
-        queue.asked = std::mem::take(&mut queue.waiting);
-        queue.asked.clone()
+        queue.in_progress = std::mem::take(&mut queue.waiting);
+        queue.in_progress.clone()
     }
 }
 
-impl Queue {
-    fn unchecked(&self) -> Option<&Used> {
-        self.asked.last().or(self.waiting.first())
+impl LookupQueue {
+    fn unchecked(&self) -> Option<&UsedAddress> {
+        self.in_progress.last().or(self.waiting.first())
     }
 }
 
-impl Used {
+impl UsedAddress {
     fn is_current(&self) -> io::Result<bool> {
-        let has_it = |given| Servers::look_up(given).map(|servers| servers.contains(self.address));
+        let has_it = |given| ResolvedAddresses::look_up(given).map(|servers| servers.contains(self.address));
         Ok(has_it(&self.name)? || self.others.iter().any(|other| matches!(has_it(other), Ok(true))))
     }
 
     fn warn_of_move(&self) {
-        let Used { address, name, .. } = self;
+        let UsedAddress { address, name, .. } = self;
         say!(
             "warning: the command connects to {address}, an address that {name} no longer has. It stays caught, so if \
             another server has it now, that server's writes can land in the store. Start hold again after a store has moved"
@@ -123,7 +123,7 @@ impl Used {
     }
 
     fn warn_of_failure(&self, error: &io::Error) {
-        let Used { address, name, .. } = self;
+        let UsedAddress { address, name, .. } = self;
         say!(
             "warning: the command connects to {address}, and hold can't tell whether {name} still has that address: \
             {error}. It stays caught. Check the name and the resolver"

@@ -6,15 +6,15 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::FileExt;
 
-use super::calls::{Call, Reply};
+use super::notifications::{SuspendedCall, SyscallReply};
 use super::sockets;
 use crate::hold::processes::inspect;
 use crate::hold::via::CaughtPorts;
 
 /// After an error, the kernel has to answer.
-pub(super) fn answer(call: &Call, ports: &CaughtPorts) -> io::Result<Reply> {
+pub(super) fn emulate(call: &SuspendedCall, ports: &CaughtPorts) -> io::Result<SyscallReply> {
     let peer = match ports.peer_of(sockets::inode(call)?) {
-        None => return Ok(Reply::Continue),
+        None => return Ok(SyscallReply::Continue),
         Some(Err(error)) => return Ok(error.into()),
         Some(Ok(peer)) => peer,
     };
@@ -28,7 +28,7 @@ pub(super) fn answer(call: &Call, ports: &CaughtPorts) -> io::Result<Reply> {
     })?;
     // Only now is it known that the file is that of this thread. It waits until it gets a reply, or is killed.
     if !call.is_waiting() {
-        return Ok(Reply::Continue);
+        return Ok(SyscallReply::Continue);
     }
     let (address_at, len_at) = (call.pointer(1), call.pointer(2));
     let mut room = [0; 4];
@@ -36,7 +36,7 @@ pub(super) fn answer(call: &Call, ports: &CaughtPorts) -> io::Result<Reply> {
     let room = usize::try_from(i32::from_ne_bytes(room)).map_err(io::Error::other)?;
     memory.write_all_at(&bytes[..room.min(bytes.len())], address_at)?;
     memory.write_all_at(&(bytes.len() as u32).to_ne_bytes(), len_at)?;
-    Ok(Reply::Return(0))
+    Ok(SyscallReply::Return(0))
 }
 
 /// A `sockaddr_in` or a `sockaddr_in6`.

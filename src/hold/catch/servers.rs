@@ -4,31 +4,31 @@ use std::collections::HashSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
-use crate::base::addresses::{Addresses, Hosts, canonical};
+use crate::base::addresses::{AddressSet, HostSet, canonical};
 
-pub(super) struct Servers {
-    pub(super) given: Addresses,
+pub(super) struct ResolvedAddresses {
+    pub(super) given: AddressSet,
     /// All addresses that its name has had. The job may still use an old one.
     pub(super) resolved: HashSet<IpAddr>,
 }
 
-impl Servers {
+impl ResolvedAddresses {
     /// Waits for the resolver.
-    pub(super) fn look_up(given: &Addresses) -> io::Result<Servers> {
+    pub(super) fn look_up(given: &AddressSet) -> io::Result<ResolvedAddresses> {
         let ip = |address| canonical(address).ip();
         let resolved = match &given.hosts {
             // curl and browsers know both addresses of this name without a resolver.
-            Hosts::Name(name) if name == "localhost" => {
+            HostSet::Name(name) if name == "localhost" => {
                 [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()].into()
             }
-            Hosts::Name(name) => (&**name, *given.ports.start())
+            HostSet::Name(name) => (&**name, *given.ports.start())
                 .to_socket_addrs()?
                 .map(ip)
                 .collect(),
-            Hosts::Ip(ip) => [*ip].into(),
-            Hosts::Network(_) | Hosts::Any => HashSet::new(),
+            HostSet::Ip(ip) => [*ip].into(),
+            HostSet::Network(_) | HostSet::Any => HashSet::new(),
         };
-        Ok(Servers {
+        Ok(ResolvedAddresses {
             given: given.clone(),
             resolved,
         })
@@ -37,7 +37,7 @@ impl Servers {
     /// Adds the name's present addresses, if it has this port and the resolver answers.
     pub(super) fn refresh(&mut self, port: u16) {
         if self.given.has_port(port)
-            && let Ok(present) = Servers::look_up(&self.given)
+            && let Ok(present) = ResolvedAddresses::look_up(&self.given)
         {
             self.resolved.extend(present.resolved);
         }
@@ -49,7 +49,7 @@ impl Servers {
             || self.given.has_port(address.port()) && self.resolved.contains(&address.ip())
     }
 
-    pub(super) fn collides_with(&self, other: &Servers) -> bool {
+    pub(super) fn collides_with(&self, other: &ResolvedAddresses) -> bool {
         let shares_host =
             self.given.hosts == other.given.hosts || !self.resolved.is_disjoint(&other.resolved);
         shares_host && self.given.shares_port(&other.given)

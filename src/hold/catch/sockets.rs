@@ -15,27 +15,27 @@ use rustix::process::{self, Pid, PidfdFlags, PidfdGetfdFlags, Signal, WaitOption
 use rustix::thread::{CapabilitySet, capabilities};
 use socket2::Socket;
 
-use super::calls::{Call, Reply, read_memory};
+use super::notifications::{SuspendedCall, SyscallReply, read_memory};
 use crate::hold::processes::inspect;
 use crate::hold::system_calls::is_fatal;
 
-pub(super) struct Sockets {
-    are_made_here: bool,
+pub(super) struct JobSockets {
+    are_created_here: bool,
     /// By their inodes.
-    made: HashMap<u64, Made>,
+    created: HashMap<u64, CreatedSocket>,
     swept_at: Instant,
 }
 
-struct Made {
+struct CreatedSocket {
     socket: Socket,
     process: i32,
     /// The job's descriptor.
     number: RawFd,
 }
 
-impl Sockets {
+impl JobSockets {
     /// Tries with a child process what this system allows.
-    pub(super) fn new() -> io::Result<Sockets> {
+    pub(super) fn new() -> io::Result<JobSockets> {
         let may_try_copy = !is_fatal(libc::SYS_pidfd_open)? && !is_fatal(libc::SYS_pidfd_getfd)?;
         let (reader, writer) = rustix::pipe::pipe()?;
         // SAFETY: the child makes only system calls. It ends with this process at the latest.
@@ -67,45 +67,45 @@ impl Sockets {
         let rights = capabilities(None)?.effective;
         let may_escape =
             rights.contains(CapabilitySet::SETUID) && !rights.contains(CapabilitySet::SYS_PTRACE);
-        Ok(Sockets {
-            are_made_here: !can_copy || may_escape,
-            made: HashMap::new(),
+        Ok(JobSockets {
+            are_created_here: !can_copy || may_escape,
+            created: HashMap::new(),
             swept_at: Instant::now(),
         })
     }
 
-    pub(super) fn are_made_here(&self) -> bool {
-        self.are_made_here
+    pub(super) fn are_created_here(&self) -> bool {
+        self.are_created_here
     }
 
     /// Serves a call of `socket` for IPv4 or IPv6.
-    pub(super) fn make(&mut self, call: &Call) -> io::Result<Reply> {
+    pub(super) fn create(&mut self, call: &SuspendedCall) -> io::Result<SyscallReply> {
         let [family, kind, protocol] = [0, 1, 2].map(|at| call.argument(at));
         let is_stream = kind & !(libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK) == libc::SOCK_STREAM;
         if !is_stream || !shares_network(call).unwrap_or(false) {
-            return Ok(Reply::Continue);
+            return Ok(SyscallReply::Continue);
         }
         let socket = Socket::new(family.into(), kind.into(), Some(protocol.into()))?;
         let inode = rustix::fs::fstat(&socket)?.st_ino;
         let process = process_of(call.thread())?;
         let number = call.add_descriptor(socket.as_fd(), kind & libc::SOCK_CLOEXEC != 0)?;
-        self.made.insert(
+        self.created.insert(
             inode,
-            Made {
+            CreatedSocket {
                 socket,
                 process,
                 number,
             },
         );
-        if self.made.len().is_multiple_of(SWEEP_AFTER_SOCKETS) {
+        if self.created.len().is_multiple_of(SWEEP_AFTER_SOCKETS) {
             self.sweep();
         }
-        Ok(Reply::Return(number))
+        Ok(SyscallReply::Return(number))
     }
 
     /// A copy of the socket of this call.
-    pub(super) fn take(&mut self, call: &Call) -> io::Result<Socket> {
-        if !self.are_made_here {
+    pub(super) fn take(&mut self, call: &SuspendedCall) -> io::Result<Socket> {
+        if !self.are_created_here {
             return Ok(copy(process_of(call.thread())?, call.argument(0))?.into());
         }
         self.release(call).ok_or_else(|| {
@@ -116,16 +116,16 @@ impl Sockets {
     }
 
     /// Gives up the copy of this call's socket. It would keep a connection open after the job has closed it.
-    pub(super) fn release(&mut self, call: &Call) -> Option<Socket> {
-        if self.made.is_empty() {
+    pub(super) fn release(&mut self, call: &SuspendedCall) -> Option<Socket> {
+        if self.created.is_empty() {
             return None;
         }
-        Some(self.made.remove(&inode(call).ok()?)?.socket)
+        Some(self.created.remove(&inode(call).ok()?)?.socket)
     }
 
     /// Closes the sockets that the job has closed. Until then, they keep the ports that they are bound to.
     pub(super) fn sweep(&mut self) {
-        self.made
+        self.created
             .retain(|inode, made| inode_of(made.process, made.number).ok() == Some(*inode));
         self.swept_at = Instant::now();
     }
@@ -135,22 +135,22 @@ impl Sockets {
         if self.swept_at.elapsed() >= SWEEP_AFTER {
             self.sweep();
         }
-        (!self.made.is_empty()).then_some(SWEEP_AFTER)
+        (!self.created.is_empty()).then_some(SWEEP_AFTER)
     }
 }
 
 /// Whether the call's socket makes no connection. Resolvers connect such sockets to sort a name's addresses.
-pub(super) fn is_for_datagrams(call: &Call) -> io::Result<bool> {
+pub(super) fn is_for_datagrams(call: &SuspendedCall) -> io::Result<bool> {
     let name = protocol_of(call)?;
     Ok(["UDP", "RAW", "PING"].iter().any(|kind| name.starts_with(kind)))
 }
 
-pub(super) fn is_ipv6(call: &Call) -> io::Result<bool> {
+pub(super) fn is_ipv6(call: &SuspendedCall) -> io::Result<bool> {
     Ok(protocol_of(call)?.contains("v6"))
 }
 
 /// The kernel's name for it, as `TCP` or `UDPv6`.
-fn protocol_of(call: &Call) -> io::Result<String> {
+fn protocol_of(call: &SuspendedCall) -> io::Result<String> {
     let mut name = [0_u8; 32];
     let socket = path(call.thread(), call.argument(0));
     let len = inspect(call.thread(), || {
@@ -160,7 +160,7 @@ fn protocol_of(call: &Call) -> io::Result<String> {
 }
 
 /// Whether the call's thread can reach the local ports.
-pub(super) fn shares_network(call: &Call) -> io::Result<bool> {
+pub(super) fn shares_network(call: &SuspendedCall) -> io::Result<bool> {
     let network = inspect(call.thread(), || {
         fs::read_link(format!("/proc/{}/ns/net", call.thread()))
     })?;
@@ -168,7 +168,7 @@ pub(super) fn shares_network(call: &Call) -> io::Result<bool> {
 }
 
 /// The inode of the call's socket.
-pub(super) fn inode(call: &Call) -> io::Result<u64> {
+pub(super) fn inode(call: &SuspendedCall) -> io::Result<u64> {
     inode_of(call.thread(), call.argument(0))
 }
 

@@ -5,43 +5,43 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
-use super::calls::{Call, Calls, Reply};
-use super::direct::{Allowed, Unlisted};
-use super::old_addresses::OldAddresses;
+use super::direct::{AllowedServers, UnlistedAddressError};
+use super::notifications::{SeccompListener, SuspendedCall, SyscallReply};
+use super::old_addresses::OldAddressChecker;
 use super::peer_name;
-use super::sockets::{self, Sockets};
-use super::table::Table;
+use super::sockets::{self, JobSockets};
+use super::table::CatchTable;
 use crate::base::addresses::canonical;
 use crate::hold::say::say;
-use crate::hold::via::{Caught, CaughtPorts};
+use crate::hold::via::{CaughtAddress, CaughtPorts};
 
-pub(super) struct Supervisor {
-    table: Table,
+pub(super) struct SeccompSupervisor {
+    table: CatchTable,
     /// `None` without `--direct`.
-    allowed: Option<Allowed>,
-    sockets: Sockets,
+    allowed: Option<AllowedServers>,
+    sockets: JobSockets,
     ports: CaughtPorts,
-    findings: Findings,
+    findings: CatchFindings,
     warnings: HashSet<String>,
 }
 
 /// What `hold` needs to know after the job.
 #[derive(Clone)]
-pub(super) struct Findings {
+pub(super) struct CatchFindings {
     /// The first connection that `--direct` has refused.
-    pub(super) unlisted: Arc<OnceLock<Unlisted>>,
-    pub(super) old_addresses: Arc<OldAddresses>,
+    pub(super) unlisted: Arc<OnceLock<UnlistedAddressError>>,
+    pub(super) old_addresses: Arc<OldAddressChecker>,
 }
 
-impl Supervisor {
+impl SeccompSupervisor {
     pub(super) fn new(
-        table: Table,
-        allowed: Option<Allowed>,
-        sockets: Sockets,
+        table: CatchTable,
+        allowed: Option<AllowedServers>,
+        sockets: JobSockets,
         ports: CaughtPorts,
-        findings: Findings,
-    ) -> Supervisor {
-        Supervisor {
+        findings: CatchFindings,
+    ) -> SeccompSupervisor {
+        SeccompSupervisor {
             table,
             allowed,
             sockets,
@@ -51,8 +51,8 @@ impl Supervisor {
         }
     }
 
-    pub(super) fn serve(mut self, calls: &Calls) {
-        while let Ok(call) = calls.next(self.sockets.sweep_if_due()) {
+    pub(super) fn serve(mut self, listener: &SeccompListener) {
+        while let Ok(call) = listener.next(self.sockets.sweep_if_due()) {
             if let Some(call) = call {
                 let reply = self.decide(&call);
                 call.reply(reply);
@@ -60,16 +60,16 @@ impl Supervisor {
         }
     }
 
-    fn decide(&mut self, call: &Call) -> Reply {
+    fn decide(&mut self, call: &SuspendedCall) -> SyscallReply {
         match call.number() {
             Some(libc::SYS_connect) => {
                 return self
                     .connect(call)
                     .unwrap_or_else(|error| self.refuse(call, error));
             }
-            Some(libc::SYS_socket) => return self.sockets.make(call).unwrap_or_else(Reply::from),
+            Some(libc::SYS_socket) => return self.sockets.create(call).unwrap_or_else(SyscallReply::from),
             Some(libc::SYS_getpeername) => {
-                return peer_name::answer(call, &self.ports).unwrap_or(Reply::Continue);
+                return peer_name::emulate(call, &self.ports).unwrap_or(SyscallReply::Continue);
             }
             Some(libc::SYS_bind) => self.sockets.sweep(),
             Some(libc::SYS_listen) => drop(self.sockets.release(call)),
@@ -77,10 +77,10 @@ impl Supervisor {
                 return self.refuse(call, io::Error::other("it is a 32-bit program; use --via for it"));
             }
         }
-        Reply::Continue
+        SyscallReply::Continue
     }
 
-    fn connect(&mut self, call: &Call) -> io::Result<Reply> {
+    fn connect(&mut self, call: &SuspendedCall) -> io::Result<SyscallReply> {
         if let Some(address) = call.address()?.map(canonical)
             && self.table.has_port(address.port())
             && !self.ports.is_own(address)
@@ -99,10 +99,10 @@ impl Supervisor {
             }
         }
         self.sockets.release(call);
-        Ok(Reply::Continue)
+        Ok(SyscallReply::Continue)
     }
 
-    fn redirect(&mut self, call: &Call, caught: Caught) -> io::Result<Reply> {
+    fn redirect(&mut self, call: &SuspendedCall, caught: CaughtAddress) -> io::Result<SyscallReply> {
         if !sockets::shares_network(call)? {
             return Err(io::Error::other(
                 "it is in another network namespace; start hold in that one",
@@ -113,11 +113,11 @@ impl Supervisor {
             // Some clients call `connect` a second time to learn the result of the first.
             Err(error) => match self.ports.find(sockets::inode(call)?).ok_or(error)?.upgrade() {
                 Some(socket) => socket,
-                None => return Ok(Reply::Fail(libc::EISCONN)),
+                None => return Ok(SyscallReply::Fail(libc::EISCONN)),
             },
         };
         if !call.is_waiting() {
-            return Ok(Reply::Fail(libc::EINTR));
+            return Ok(SyscallReply::Fail(libc::EINTR));
         }
         if socket.take_error()?.is_some() {
             return Ok(REFUSED);
@@ -131,20 +131,25 @@ impl Supervisor {
             // The kernel must not go on with the call: if the socket has failed by then, it would connect directly.
             Err(Some(libc::EINPROGRESS | libc::EALREADY)) if is_blocking => {
                 let call = call.clone();
-                let reply =
-                    |has_connected| call.reply(if has_connected { Reply::Return(0) } else { REFUSED });
-                self.ports.when_decided(socket, reply);
-                Ok(Reply::Later)
+                let reply = |has_connected| {
+                    call.reply(if has_connected {
+                        SyscallReply::Return(0)
+                    } else {
+                        REFUSED
+                    })
+                };
+                self.ports.on_connect_result(socket, reply);
+                Ok(SyscallReply::Later)
             }
             Err(Some(code @ (libc::EINPROGRESS | libc::EALREADY | libc::EISCONN | libc::ECONNREFUSED))) => {
-                Ok(Reply::Fail(code))
+                Ok(SyscallReply::Fail(code))
             }
-            _ => connected.map(|()| Reply::Return(0)),
+            _ => connected.map(|()| SyscallReply::Return(0)),
         }
     }
 
-    fn refuse(&mut self, call: &Call, error: io::Error) -> Reply {
-        let cure = match error.raw_os_error() {
+    fn refuse(&mut self, call: &SuspendedCall, error: io::Error) -> SyscallReply {
+        let hint = match error.raw_os_error() {
             Some(libc::EPERM | libc::EACCES) => {
                 ". If it has changed its user, start hold as that user, or give hold CAP_SYS_PTRACE"
             }
@@ -153,7 +158,7 @@ impl Supervisor {
         if call.is_waiting() {
             let name = std::fs::read(format!("/proc/{}/comm", call.thread())).unwrap_or_default();
             self.warn(format!(
-                "--catch can't serve a connection of {:?}, and lets it fail: {error}{cure}",
+                "--catch can't serve a connection of {:?}, and lets it fail: {error}{hint}",
                 String::from_utf8_lossy(name.trim_ascii_end())
             ));
         }
@@ -161,7 +166,7 @@ impl Supervisor {
     }
 
     /// Decides on an address that only shares its port with a caught one.
-    fn check_uncaught(&mut self, address: SocketAddr) -> Result<(), Unlisted> {
+    fn check_uncaught(&mut self, address: SocketAddr) -> Result<(), UnlistedAddressError> {
         if let Some(allowed) = &mut self.allowed {
             return allowed.check(address);
         }
@@ -187,5 +192,5 @@ impl Supervisor {
     }
 }
 
-const REFUSED: Reply = Reply::Fail(libc::ECONNREFUSED);
+const REFUSED: SyscallReply = SyscallReply::Fail(libc::ECONNREFUSED);
 const WARNINGS_MAX: usize = 1000;

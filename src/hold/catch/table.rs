@@ -5,34 +5,34 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use super::old_addresses::Used;
-use super::servers::Servers;
-use super::{Catch, CatchError};
-use crate::base::addresses::{Addresses, Hosts};
-use crate::hold::via::Caught;
-use crate::wire::destination::Destination;
+use super::old_addresses::UsedAddress;
+use super::servers::ResolvedAddresses;
+use super::{CatchError, CatchSpec};
+use crate::base::addresses::{AddressSet, HostSet};
+use crate::hold::via::CaughtAddress;
+use crate::wire::destination::PrefaceDestination;
 
-pub(super) struct Table {
+pub(super) struct CatchTable {
     /// The narrowest first.
-    entries: Vec<Entry>,
+    entries: Vec<CatchEntry>,
     /// When the names were last resolved in vain for an address.
     missed: HashMap<SocketAddr, Instant>,
 }
 
-struct Entry {
-    servers: Servers,
+struct CatchEntry {
+    servers: ResolvedAddresses,
     /// The index of its `--catch`.
     catch: usize,
     /// No other host or port is caught for its gate.
     is_only: bool,
 }
 
-impl Table {
-    pub(super) fn new(catches: &[Catch]) -> Result<Table, CatchError> {
-        let mut entries: Vec<Entry> = Vec::new();
+impl CatchTable {
+    pub(super) fn new(catches: &[CatchSpec]) -> Result<CatchTable, CatchError> {
+        let mut entries: Vec<CatchEntry> = Vec::new();
         for (index, catch) in catches.iter().enumerate() {
             // Two names may lead to one gate, so only the ports tell gates apart.
-            let port = |catch: &Catch| catch.gate.places[0].host_and_port().1;
+            let port = |catch: &CatchSpec| catch.gate.hosts[0].host_and_port().1;
             let for_gate = || {
                 catches
                     .iter()
@@ -40,9 +40,9 @@ impl Table {
                     .flat_map(|other| &other.addresses)
             };
             for addresses in &catch.addresses {
-                let servers = Servers::look_up(addresses)
+                let servers = ResolvedAddresses::look_up(addresses)
                     .map_err(|error| CatchError::Unresolved(addresses.clone(), error))?;
-                let entry = Entry {
+                let entry = CatchEntry {
                     servers,
                     catch: index,
                     is_only: addresses.is_one_server() && for_gate().all(|other| other == addresses),
@@ -60,12 +60,12 @@ impl Table {
             }
         }
         entries.sort_by_key(|entry| match entry.servers.given.hosts {
-            Hosts::Ip(_) | Hosts::Name(_) => Reverse(Some(u8::MAX)),
-            Hosts::Network(network) => Reverse(Some(network.prefix_len())),
-            Hosts::Any => Reverse(None),
+            HostSet::Ip(_) | HostSet::Name(_) => Reverse(Some(u8::MAX)),
+            HostSet::Network(network) => Reverse(Some(network.prefix_len())),
+            HostSet::Any => Reverse(None),
         });
         let missed = HashMap::new();
-        Ok(Table { entries, missed })
+        Ok(CatchTable { entries, missed })
     }
 
     pub(super) fn has_port(&self, port: u16) -> bool {
@@ -75,8 +75,8 @@ impl Table {
     }
 
     /// If no host has this canonical address, the names are resolved again first: a node may have moved.
-    pub(super) fn find(&mut self, address: SocketAddr) -> Option<Caught> {
-        self.missed.retain(|_, at| at.elapsed() < MISS_LASTS);
+    pub(super) fn find(&mut self, address: SocketAddr) -> Option<CaughtAddress> {
+        self.missed.retain(|_, at| at.elapsed() < MISS_CACHE_TIME);
         let is_known = self
             .entry(address)
             .is_some_and(|entry| entry.servers.given.is_one_host());
@@ -93,9 +93,9 @@ impl Table {
             .iter()
             .find(|other| other.is_ipv4() != address.is_ipv4());
         let is_only = entry.is_only;
-        Some(Caught {
+        Some(CaughtAddress {
             catch: entry.catch,
-            destination: Destination { address, is_only },
+            destination: PrefaceDestination { address, is_only },
             fallback: other_family
                 .map(|ip| SocketAddr::new(*ip, address.port()))
                 .filter(|_| entry.servers.resolved.len() == 2),
@@ -104,8 +104,8 @@ impl Table {
     }
 
     /// A port of a range may be open for one connection only, as in FTP. A single port of the same host stands for it.
-    fn lasting_port(&self, entry: &Entry, address: SocketAddr) -> u16 {
-        let is_single = |one: &Entry| one.servers.given.ports.len() == 1;
+    fn lasting_port(&self, entry: &CatchEntry, address: SocketAddr) -> u16 {
+        let is_single = |one: &CatchEntry| one.servers.given.ports.len() == 1;
         let others = self
             .entries
             .iter()
@@ -124,7 +124,7 @@ impl Table {
     }
 
     /// `None` unless this address is caught because a name has had it.
-    pub(super) fn by_name(&self, address: SocketAddr) -> Option<Used> {
+    pub(super) fn by_name(&self, address: SocketAddr) -> Option<UsedAddress> {
         let entry = self.entry(address)?;
         let name = &entry.servers.given;
         let others = self
@@ -133,7 +133,7 @@ impl Table {
             .filter(|other| other.catch == entry.catch)
             .map(|other| &other.servers.given)
             .filter(|other| other.has_port(address.port()) && *other != name);
-        name.name().is_some().then(|| Used {
+        name.name().is_some().then(|| UsedAddress {
             address,
             name: name.clone(),
             others: others.cloned().collect(),
@@ -141,11 +141,11 @@ impl Table {
     }
 
     /// The caught addresses that include one of these hosts, or this whole network.
-    pub(super) fn covering(&self, servers: &Servers) -> Option<&Addresses> {
-        let covers = |caught: &&Servers| match (&caught.given.hosts, &servers.given.hosts) {
+    pub(super) fn covering(&self, servers: &ResolvedAddresses) -> Option<&AddressSet> {
+        let covers = |caught: &&ResolvedAddresses| match (&caught.given.hosts, &servers.given.hosts) {
             _ if !caught.given.shares_port(&servers.given) => false,
-            (Hosts::Any, _) => true,
-            (Hosts::Network(outer), Hosts::Network(inner)) => outer.contains(inner),
+            (HostSet::Any, _) => true,
+            (HostSet::Network(outer), HostSet::Network(inner)) => outer.contains(inner),
             _ => {
                 let port = *caught.given.ports.start().max(servers.given.ports.start());
                 servers
@@ -158,10 +158,10 @@ impl Table {
         Some(&caught.given)
     }
 
-    fn entry(&self, address: SocketAddr) -> Option<&Entry> {
+    fn entry(&self, address: SocketAddr) -> Option<&CatchEntry> {
         self.entries.iter().find(|entry| entry.servers.contains(address))
     }
 }
 
 /// All connections of the job wait while a name is resolved, so that is not done for each of them.
-const MISS_LASTS: Duration = Duration::from_secs(1);
+const MISS_CACHE_TIME: Duration = Duration::from_secs(1);

@@ -12,31 +12,31 @@ use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_signal};
 
-use crate::hold::processes::{Process, own_group};
+use crate::hold::processes::{ProcessInfo, own_group};
 
 /// The job is killed when this is dropped, too.
 pub(super) struct KillOnExit {
-    of_command: Option<Pipe>,
-    of_others: BTreeMap<Owner, Pipe>,
+    of_command: Option<KillPipe>,
+    of_others: BTreeMap<SignalOwner, KillPipe>,
 }
 
 /// As `F_SETOWN` takes it: the id of a process, or the negative id of a group.
-type Owner = i32;
+type SignalOwner = i32;
 
-struct Pipe([OwnedFd; 2]);
+struct KillPipe([OwnedFd; 2]);
 
 impl KillOnExit {
     pub(super) fn new() -> io::Result<KillOnExit> {
         Ok(KillOnExit {
-            of_command: Some(Pipe::new()?),
+            of_command: Some(KillPipe::new()?),
             of_others: BTreeMap::new(),
         })
     }
 
     /// A function for the command's process between fork and exec. It takes that process's parent, and whether it
     /// leads a group of its own.
-    pub(super) fn preparation(&self) -> impl Fn(Pid, bool) -> io::Result<()> + use<> {
-        let ends = self.of_command.as_ref().map(Pipe::numbers);
+    pub(super) fn pre_exec_hook(&self) -> impl Fn(Pid, bool) -> io::Result<()> + use<> {
+        let ends = self.of_command.as_ref().map(KillPipe::numbers);
         move |parent, leads_group| {
             let own = getpid().as_raw_pid();
             if let Some(ends) = ends {
@@ -47,13 +47,13 @@ impl KillOnExit {
     }
 
     /// Covers these processes from now on, and no others but the command and its own group.
-    pub(super) fn follow<'p>(&mut self, running: impl Iterator<Item = &'p Process>) {
+    pub(super) fn cover<'p>(&mut self, running: impl Iterator<Item = &'p ProcessInfo>) {
         let shared = own_group();
-        let owner_of = |process: &Process| match process.group == shared {
+        let owner_of = |process: &ProcessInfo| match process.group == shared {
             true => process.id,
             false => -process.group,
         };
-        let owners: BTreeSet<Owner> = running.map(owner_of).collect();
+        let owners: BTreeSet<SignalOwner> = running.map(owner_of).collect();
         for (_, pipe) in self.of_others.extract_if(.., |owner, _| !owners.contains(owner)) {
             // The process may live on as a daemon.
             pipe.disarm();
@@ -61,7 +61,7 @@ impl KillOnExit {
         for owner in owners {
             if self.of_others.len() < PIPES_MAX
                 && !self.of_others.contains_key(&owner)
-                && let Ok(pipe) = Pipe::new()
+                && let Ok(pipe) = KillPipe::new()
             {
                 arm(pipe.numbers(), owner);
                 self.of_others.insert(owner, pipe);
@@ -75,9 +75,9 @@ impl KillOnExit {
     }
 }
 
-impl Pipe {
-    fn new() -> io::Result<Pipe> {
-        Ok(Pipe(pipe_with(PipeFlags::CLOEXEC)?.into()))
+impl KillPipe {
+    fn new() -> io::Result<KillPipe> {
+        Ok(KillPipe(pipe_with(PipeFlags::CLOEXEC)?.into()))
     }
 
     fn numbers(&self) -> [RawFd; 2] {
@@ -103,7 +103,7 @@ pub(super) fn die_with(parent: Pid) -> io::Result<()> {
 }
 
 /// Nobody knows which end the kernel closes first, so both get the owner.
-fn arm(ends: [RawFd; 2], owner: Owner) {
+fn arm(ends: [RawFd; 2], owner: SignalOwner) {
     for end in ends {
         // SAFETY: no memory is involved.
         unsafe {

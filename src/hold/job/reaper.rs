@@ -33,7 +33,7 @@ pub(super) enum Reaper {
 }
 
 /// What one look at the child processes has shown.
-pub(super) struct Reaped {
+pub(super) struct ReapResult {
     /// The command has ended in this way.
     pub(super) status: Option<ExitStatus>,
     /// The reaper's children before the look.
@@ -45,7 +45,7 @@ pub(super) struct Reaped {
 impl Reaper {
     pub(super) fn new() -> io::Result<Reaper> {
         // The command of an `exec:` may just be answering.
-        let is_inherited = |id: u32| !locks::is_asked(id) && processes::find(id.cast_signed()).is_some();
+        let is_inherited = |id: u32| !locks::is_helper(id) && processes::find(id.cast_signed()).is_some();
         if !processes::own_children().into_iter().any(is_inherited) {
             let _since_linux_3_4 = set_child_subreaper(Some(getpid()));
             return Ok(Reaper::Hold);
@@ -60,7 +60,7 @@ impl Reaper {
 
     /// A function for a child of `hold` between fork and exec. It returns in the process that is going to run the
     /// command, and gives that process's parent.
-    pub(super) fn preparation(&self) -> impl Fn() -> io::Result<Pid> + use<> {
+    pub(super) fn pre_exec_hook(&self) -> impl Fn() -> io::Result<Pid> + use<> {
         let hold = getpid();
         let reports = match self {
             Reaper::Hold => None,
@@ -70,19 +70,19 @@ impl Reaper {
     }
 
     /// Takes the child that `hold` has started, and returns the id of the command.
-    pub(super) fn note_start(&mut self, child: &Child) -> io::Result<i32> {
+    pub(super) fn record_start(&mut self, child: &Child) -> io::Result<i32> {
         let Reaper::Separate { id, reader, .. } = self else {
             return Ok(child.id().cast_signed());
         };
         *id = Some(Pid::from_child(child));
-        processes::look_below(Some(child.id()));
+        processes::set_reaper(Some(child.id()));
         next_report(reader).ok_or_else(|| io::Error::other("it was killed at its start"))
     }
 
     /// Frees the entries of all children of `hold` that have ended. As the first process of a container, `hold` also has
     /// those of others.
-    pub(super) fn reap(&self, command: i32) -> Reaped {
-        let mut reaped = Reaped {
+    pub(super) fn reap(&self, command: i32) -> ReapResult {
+        let mut reaped = ReapResult {
             status: None,
             children: processes::top_level(),
             has_lost_track: false,
@@ -92,7 +92,7 @@ impl Reaper {
             Some(_) => processes::own_children(),
             None => reaped.children.clone(),
         };
-        for child in own.into_iter().filter(|child| !locks::is_asked(*child)) {
+        for child in own.into_iter().filter(|child| !locks::is_helper(*child)) {
             let child = Pid::from_raw(child.cast_signed());
             if child != separate
                 && let Ok(Some((id, status))) = waitpid(child, WaitOptions::NOHANG)
@@ -136,7 +136,7 @@ impl Reaper {
 impl Drop for Reaper {
     fn drop(&mut self) {
         if let Some(id) = self.separate() {
-            processes::look_below(None);
+            processes::set_reaper(None);
             // It still runs if the job has left a daemon.
             let _may_have_ended = kill_process(id, Signal::KILL);
             let _is_reaped = waitpid(Some(id), WaitOptions::empty());

@@ -8,16 +8,16 @@ use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
 
 use crate::hold::processes::{own_group, own_session};
 
-pub(super) struct Terminal {
+pub(super) struct ControllingTerminal {
     file: OwnedFd,
     /// As they were before the command.
     settings: Termios,
 }
 
-impl Terminal {
+impl ControllingTerminal {
     /// The terminal of this session. It also counts in the background, because the shell may bring `hold` to the
     /// foreground.
-    pub(super) fn open() -> Option<Terminal> {
+    pub(super) fn open() -> Option<ControllingTerminal> {
         let flags = OFlags::RDONLY | OFlags::NOCTTY | OFlags::NONBLOCK | OFlags::CLOEXEC;
         // A chroot may lack that file.
         let file =
@@ -26,7 +26,7 @@ impl Terminal {
         // SAFETY: no memory is involved.
         let is_own = unsafe { libc::tcgetsid(file.as_raw_fd()) } == own_session();
         let settings = tcgetattr(&file).ok().filter(|_| is_own)?;
-        Some(Terminal { file, settings })
+        Some(ControllingTerminal { file, settings })
     }
 
     /// In the background, the settings are those of another program.

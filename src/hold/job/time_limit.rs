@@ -7,18 +7,18 @@ use crate::base::Moment;
 pub(in crate::hold) struct TimeLimit {
     at_most: Duration,
     grace: Duration,
-    state: State,
+    state: TimeLimitState,
 }
 
 #[derive(Clone, Copy)]
-enum State {
+enum TimeLimitState {
     Running { until: Moment },
     Terminated { kill_at: Moment },
     Killed,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Step {
+pub(super) enum TimeLimitAction {
     Terminate,
     /// It is due again and again, because a process may have started another one before it was killed.
     Kill,
@@ -30,34 +30,34 @@ impl TimeLimit {
         TimeLimit {
             at_most,
             grace,
-            state: State::Running { until },
+            state: TimeLimitState::Running { until },
         }
     }
 
     /// What a job needs that still runs now.
-    pub(super) fn due(&mut self, now: Moment) -> Option<Step> {
+    pub(super) fn due(&mut self, now: Moment) -> Option<TimeLimitAction> {
         match self.state {
-            State::Running { until } if now >= until => {
+            TimeLimitState::Running { until } if now >= until => {
                 // After a pause of this process, the job still gets its whole grace.
                 let kill_at = now.plus(self.grace);
-                self.state = State::Terminated { kill_at };
-                Some(Step::Terminate)
+                self.state = TimeLimitState::Terminated { kill_at };
+                Some(TimeLimitAction::Terminate)
             }
-            State::Terminated { kill_at } if now >= kill_at => {
-                self.state = State::Killed;
-                Some(Step::Kill)
+            TimeLimitState::Terminated { kill_at } if now >= kill_at => {
+                self.state = TimeLimitState::Killed;
+                Some(TimeLimitAction::Kill)
             }
-            State::Killed => Some(Step::Kill),
-            State::Running { .. } | State::Terminated { .. } => None,
+            TimeLimitState::Killed => Some(TimeLimitAction::Kill),
+            TimeLimitState::Running { .. } | TimeLimitState::Terminated { .. } => None,
         }
     }
 
     /// Why the job was ended, if this limit was the cause.
     pub(super) fn exceeded(&self) -> Option<String> {
         let how = match self.state {
-            State::Running { .. } => return None,
-            State::Terminated { .. } => "ended",
-            State::Killed => "killed",
+            TimeLimitState::Running { .. } => return None,
+            TimeLimitState::Terminated { .. } => "ended",
+            TimeLimitState::Killed => "killed",
         };
         Some(format!(
             "the job was {how}, because it still ran after --at-most {:?}",
@@ -70,7 +70,7 @@ impl TimeLimit {
 mod tests {
     use std::time::Duration;
 
-    use super::{Step, TimeLimit};
+    use super::{TimeLimit, TimeLimitAction};
     use crate::base::clock::boot_now;
 
     #[test]
@@ -79,7 +79,7 @@ mod tests {
         let mut limit = TimeLimit::new(Duration::from_secs(60), Duration::from_secs(5), start);
         let mut due = |seconds| limit.due(start.plus(Duration::from_secs(seconds)));
         let steps = [59, 100, 104, 105, 106].map(&mut due);
-        let (terminate, kill) = (Some(Step::Terminate), Some(Step::Kill));
+        let (terminate, kill) = (Some(TimeLimitAction::Terminate), Some(TimeLimitAction::Kill));
         assert_eq!(steps, [None, terminate, None, kill, kill]);
     }
 }

@@ -6,12 +6,12 @@ use std::sync::OnceLock;
 
 use super::{all_numbers, set_of};
 
-struct Inherited {
+struct InheritedSignals {
     ignored: libc::sigset_t,
     blocked: libc::sigset_t,
 }
 
-static INHERITED: OnceLock<Inherited> = OnceLock::new();
+static INHERITED: OnceLock<InheritedSignals> = OnceLock::new();
 
 /// The loader calls this before `main`, because Rust's runtime ignores PIPE.
 #[used]
@@ -27,7 +27,7 @@ extern "C" fn record() {
         };
         let mut blocked = zeroed();
         libc::sigprocmask(libc::SIG_BLOCK, null(), &raw mut blocked);
-        Inherited {
+        InheritedSignals {
             ignored: set_of(all_numbers().filter(is_ignored)),
             blocked,
         }
@@ -36,7 +36,9 @@ extern "C" fn record() {
 
 pub(super) fn is_ignored(number: i32) -> bool {
     // SAFETY: the set lives through the call.
-    let has = |inherited: &Inherited| unsafe { libc::sigismember(&raw const inherited.ignored, number) == 1 };
+    let has = |inherited: &InheritedSignals| unsafe {
+        libc::sigismember(&raw const inherited.ignored, number) == 1
+    };
     INHERITED.get().is_some_and(has)
 }
 

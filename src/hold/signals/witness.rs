@@ -10,16 +10,16 @@ use std::process::{Child, Command, Stdio};
 
 use crate::hold::processes::{self, SignalSet};
 
-pub(super) struct Witness {
+pub(super) struct GroupSignalWitness {
     /// `None` if there is no `cat`.
     process: Option<Child>,
     /// What earlier processes have got, and `hold` has not yet read.
     unread: SignalSet,
 }
 
-impl Witness {
-    pub(super) fn start() -> Witness {
-        Witness {
+impl GroupSignalWitness {
+    pub(super) fn start() -> GroupSignalWitness {
+        GroupSignalWitness {
             process: spawn(),
             unread: SignalSet::default(),
         }
@@ -61,7 +61,7 @@ impl Witness {
     }
 }
 
-impl Drop for Witness {
+impl Drop for GroupSignalWitness {
     fn drop(&mut self) {
         self.end();
     }

@@ -5,75 +5,79 @@ use std::fmt;
 use super::repetitions::KEPT_MAX;
 use crate::base::Moment;
 use crate::hold::printable::printable;
-use crate::report::Refusal;
+use crate::report::GateRefusal;
 
-/// `way` is the label of a `--via` or `--catch`.
+/// `route` is the label of a `--via` or `--catch`.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(in crate::hold) enum Cause {
-    #[error("{}{}", first.describe(way), more_writes(*more))]
+pub(in crate::hold) enum VerdictCause {
+    #[error("{}{}", first.describe(route), more_writes(*more))]
     Rejected {
-        way: String,
-        first: Rejection,
+        route: String,
+        first: RejectedWrites,
         more: usize,
     },
     #[error("{0}")]
     Direct(String),
     #[error("hold collects evidence only under --strict")]
     NotStrict,
-    #[error("{UNPROTECTED}: at {way}, {gap}")]
-    Unprotected { way: String, gap: Gap },
+    #[error("{UNPROTECTED}: at {route}, {gap}")]
+    Unprotected { route: String, gap: ProtectionGap },
     #[error("{UNPROTECTED}: {0}")]
-    Doubt(Doubt),
+    Unconfirmed(UnconfirmedRoute),
     #[error(
-        "{NO_EVIDENCE}: {} at {way} has failed, and was not repeated: {why}",
+        "{NO_EVIDENCE}: {} at {route} has failed, and was not repeated: {why}",
         printable(what)
     )]
-    Missing { way: String, what: String, why: String },
+    Missing {
+        route: String,
+        what: String,
+        why: String,
+    },
     #[error("--exact needs each write: {0}")]
-    Unrepeated(Unrepeated),
-    #[error("{NO_EVIDENCE}: more than {KEPT_MAX} writes at {way} have failed")]
-    TooManyFailures { way: String },
+    Unrepeated(UnrepeatedWrite),
+    #[error("{NO_EVIDENCE}: more than {KEPT_MAX} writes at {route} have failed")]
+    TooManyFailures { route: String },
     #[error(
-        "{NO_EVIDENCE}: no request at {way} has gone through to the store, except any with action: pass; {ELSEWHERE}"
+        "{NO_EVIDENCE}: no request at {route} has gone through to the store, except any with action: pass; {ELSEWHERE}"
     )]
-    NoAnswer { way: String },
+    NoResponse { route: String },
     /// It changes no exit code.
-    #[error("its last request at {way} has failed: {why}")]
-    LastRequest { way: String, why: String },
+    #[error("its last request at {route} has failed: {why}")]
+    LastRequest { route: String, why: String },
 }
 
 /// What only `--exact` objects to.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(in crate::hold) enum Unrepeated {
+pub(in crate::hold) enum UnrepeatedWrite {
     #[error(
-        "{} at {way} has failed, and hold has found no exact repetition: {why}",
+        "{} at {route} has failed, and hold has found no exact repetition: {why}",
         printable(what)
     )]
     Write {
-        way: String,
+        route: String,
         what: String,
         why: String,
         is_in_doubt: bool,
     },
-    #[error("more than {KEPT_MAX} writes at {way} have failed, which is more than hold can compare")]
-    TooMany { way: String },
+    #[error("more than {KEPT_MAX} writes at {route} have failed, which is more than hold can compare")]
+    TooMany { route: String },
 }
 
 /// A failed write that `--exact` takes for repeated, without being sure. It changes no exit code.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "{} at {way} has failed before hold had seen all its values or data. The same command line then sent a write that \
+    "{} at {route} has failed before hold had seen all its values or data. The same command line then sent a write that \
     begins in the same way, and hold can't know whether the rest is the same",
     printable(what)
 )]
-pub(in crate::hold) struct Assumed {
-    pub(super) way: String,
+pub(in crate::hold) struct AssumedRepetition {
+    pub(super) route: String,
     pub(super) what: String,
 }
 
 /// Writes that the gate or `hold` has turned away.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(in crate::hold) struct Rejection {
+pub(in crate::hold) struct RejectedWrites {
     /// The name of the first one.
     what: String,
     pub(super) kind: RejectionKind,
@@ -97,7 +101,7 @@ pub(super) enum RejectionKind {
 
 /// A sign that a stale holder could write.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(in crate::hold) enum Gap {
+pub(in crate::hold) enum ProtectionGap {
     #[error("{NO_GATE}")]
     NoGate,
     #[error("{UNFENCED}: {}: {why}", printable(what))]
@@ -109,47 +113,49 @@ pub(in crate::hold) enum Gap {
 
 /// A way that has not led the job to a gate.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(in crate::hold) enum Doubt {
+pub(in crate::hold) enum UnconfirmedRoute {
     #[error(
-        "the command has sent nothing to {way}; its writes to other addresses are not protected, unless --catch names them. \
+        "the command has sent nothing to {route}; its writes to other addresses are not protected, unless --catch names them. \
          If some runs don't need this store, name it in --may-skip, or may_skip in the job's file"
     )]
-    NothingSent { way: String },
-    #[error("{way} has caught no connection; {ELSEWHERE}")]
-    NothingCaught { way: String },
+    NothingSent { route: String },
+    #[error("{route} has caught no connection; {ELSEWHERE}")]
+    NothingCaught { route: String },
     #[error(
-        "no gate has confirmed the command's requests at {way}; check the address and the login, and that the gate runs"
+        "no gate has confirmed the command's requests at {route}; check the address and the login, and that the gate runs"
     )]
-    Unconfirmed { way: String },
+    Unconfirmed { route: String },
 }
 
 /// A message while the job runs.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(in crate::hold) struct Warning {
+pub(in crate::hold) struct JobWarning {
     /// Only the first warning with this start is shown.
     pub(in crate::hold) start: String,
     pub(in crate::hold) rest: String,
 }
 
-impl Cause {
+impl VerdictCause {
     /// Names the first rejection, and counts the others. A refusal says more than a reset, so it comes before it.
-    pub(super) fn of_rejections<'r>(all: impl Iterator<Item = (&'r str, &'r Rejection)>) -> Option<Cause> {
+    pub(super) fn of_rejections<'r>(
+        all: impl Iterator<Item = (&'r str, &'r RejectedWrites)>,
+    ) -> Option<VerdictCause> {
         let all: Vec<_> = all.collect();
         let count: usize = all.iter().map(|(_, rejection)| rejection.count).sum();
-        let (way, first) = all
+        let (route, first) = all
             .into_iter()
             .min_by_key(|(_, one)| (!one.is_certain(), one.at, &one.what))?;
-        Some(Cause::Rejected {
-            way: way.to_owned(),
+        Some(VerdictCause::Rejected {
+            route: route.to_owned(),
             first: first.clone(),
             more: count - 1,
         })
     }
 }
 
-impl Rejection {
-    pub(super) fn new(what: &str, kind: RejectionKind, at: Moment) -> Rejection {
-        Rejection {
+impl RejectedWrites {
+    pub(super) fn new(what: &str, kind: RejectionKind, at: Moment) -> RejectedWrites {
+        RejectedWrites {
             what: printable(what),
             kind,
             at,
@@ -161,17 +167,17 @@ impl Rejection {
         matches!(self.kind, RejectionKind::Refused { .. } | RejectionKind::Dropped)
     }
 
-    fn describe(&self, way: &str) -> String {
+    fn describe(&self, route: &str) -> String {
         let what = &self.what;
         match &self.kind {
-            RejectionKind::Refused { why } => format!("the gate refused {what} at {way}: {why}"),
+            RejectionKind::Refused { why } => format!("the gate refused {what} at {route}: {why}"),
             RejectionKind::Dropped => format!(
-                "{what} at {way} was not forwarded: its client left before hold could check it; let it wait for the answer"
+                "{what} at {route} was not forwarded: its client left before hold could check it; let it wait for the answer"
             ),
             RejectionKind::Reset => format!(
-                "the gate reset the connection of {what} at {way}, as it does for a stale token or a failed store; its log has the reason"
+                "the gate reset the connection of {what} at {route}, as it does for a stale token or a failed store; its log has the reason"
             ),
-            RejectionKind::SessionFailed { why } => Warning::failed_session(what, why).to_string(),
+            RejectionKind::SessionFailed { why } => JobWarning::failed_session(what, why).to_string(),
             RejectionKind::SessionWaits => {
                 format!(
                     "the gate has not answered {what}; with --claim URL, hold waits for older sessions first"
@@ -181,59 +187,61 @@ impl Rejection {
     }
 }
 
-impl Warning {
-    fn new(start: impl Into<String>, rest: impl Into<String>) -> Warning {
-        Warning {
+impl JobWarning {
+    fn new(start: impl Into<String>, rest: impl Into<String>) -> JobWarning {
+        JobWarning {
             start: start.into(),
             rest: rest.into(),
         }
     }
 
-    pub(super) fn of_gap(gap: &Gap) -> Warning {
+    pub(super) fn of_gap(gap: &ProtectionGap) -> JobWarning {
         const START: &str = "warning: the job is not protected";
         match gap {
-            Gap::Unfenced { what, why } => Warning::new(
+            ProtectionGap::Unfenced { what, why } => JobWarning::new(
                 format!("{START}: {UNFENCED}"),
                 format!(": {}: {why}", printable(what)),
             ),
-            Gap::NoGate | Gap::Reported(_) => Warning::new(format!("{START}: {gap}"), ""),
+            ProtectionGap::NoGate | ProtectionGap::Reported(_) => {
+                JobWarning::new(format!("{START}: {gap}"), "")
+            }
         }
     }
 
     /// `why` is the refusal with its cure. `write` names the request, if it counts.
-    pub(super) fn of_refusal(refusal: &Refusal, why: &str, write: Option<&str>) -> Warning {
+    pub(super) fn of_refusal(refusal: &GateRefusal, why: &str, write: Option<&str>) -> JobWarning {
         let reason = printable(refusal.heading());
         let rest = match (why.strip_prefix(&reason).unwrap_or_default(), write) {
             ("", Some(what)) => format!(": {}", printable(what)),
             (rest, _) => rest.to_owned(),
         };
-        Warning::new(format!("the gate refuses a request: {reason}"), rest)
+        JobWarning::new(format!("the gate refuses a request: {reason}"), rest)
     }
 
-    pub(super) fn failed_session(what: &str, why: &str) -> Warning {
-        Warning::new(format!("{what} has failed: {why}"), "")
+    pub(super) fn failed_session(what: &str, why: &str) -> JobWarning {
+        JobWarning::new(format!("{what} has failed: {why}"), "")
     }
 
-    pub(super) fn refused_login(detail: &str) -> Warning {
-        Warning::new("the gate has refused a login", format!(": {}", printable(detail)))
+    pub(super) fn refused_login(detail: &str) -> JobWarning {
+        JobWarning::new("the gate has refused a login", format!(": {}", printable(detail)))
     }
 
-    pub(super) fn closed_connection() -> Warning {
-        Warning::new(
+    pub(super) fn closed_connection() -> JobWarning {
+        JobWarning::new(
             "the gate closed a connection without an answer",
             ", as it does if it stops or has lost its store; its log has the cause",
         )
     }
 
-    pub(super) fn broken_connection() -> Warning {
-        Warning::new(
+    pub(super) fn broken_connection() -> JobWarning {
+        JobWarning::new(
             "the gate broke a connection",
             "; it may have refused a write, or received only a part of it",
         )
     }
 }
 
-impl fmt::Display for Warning {
+impl fmt::Display for JobWarning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.start, self.rest)
     }

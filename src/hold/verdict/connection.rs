@@ -1,97 +1,101 @@
-//! Keeps the requests of one connection until they have ended, and passes each end on: to the [`Contact`] with its
-//! gate, and under `--strict` to its [`Transaction`] and its [`Writes`].
+//! Keeps the requests of one connection until they have ended, and passes each end on: to the [`GateTracker`] with its
+//! gate, and under `--strict` to its [`TransactionTracker`] and its [`WriteTracker`].
 
 use std::collections::VecDeque;
 
-use super::cause::Warning;
-use super::contact::Contact;
-use super::content::Part;
-use super::event::{End, Event, Outcome};
-use super::evidence::Evidence;
-use super::failure::Failure;
-use super::repetitions::CommandLine;
-use super::request::{Effect, Request, Sent, Target};
-use super::series::{Series, Unread};
-use super::transaction::Transaction;
-use super::turns::Turns;
-use super::writes::{Client, Writes};
+use super::cause::JobWarning;
+use super::content::WritePart;
+use super::event::{ConnectionEvent, RelayEnd, RequestOutcome};
+use super::evidence::StrictEvidence;
+use super::failure::RequestFailure;
+use super::gate_tracker::GateTracker;
+use super::repetitions::CommandLineHash;
+use super::request::{JobRequest, JobRequestTarget, RequestEffect, SentRequest};
+use super::series::{RequestSeries, UnparsedRequests};
+use super::tcp_writes::TcpWriteTracker;
+use super::transaction::TransactionTracker;
+use super::writes::{WriteContext, WriteTracker};
 use crate::base::Moment;
 
-pub(in crate::hold) struct Connection {
+pub(in crate::hold) struct ConnectionTracker {
     /// The requests without an answer, the oldest first.
-    waiting: VecDeque<Sent>,
+    waiting: VecDeque<SentRequest>,
     /// Those behind them. The oldest request is never among these.
-    unread: VecDeque<Unread>,
+    unread: VecDeque<UnparsedRequests>,
     /// The bytes are not requests and answers. Only a reset tells the gate that they are not whole.
     is_opaque: bool,
     has_client_ended: bool,
     is_closed: bool,
-    transaction: Transaction,
-    writes: Writes,
+    transaction: TransactionTracker,
+    writes: WriteTracker,
     /// For plain TCP under `--strict`.
-    turns: Option<Turns>,
+    tcp_writes: Option<TcpWriteTracker>,
 }
 
 /// What an event can change beside its connection, and when it has happened.
-pub(super) struct Context<'w> {
-    pub(super) contact: &'w mut Contact,
+pub(super) struct EventContext<'w> {
+    pub(super) gate: &'w mut GateTracker,
     /// Only under `--strict`.
-    pub(super) evidence: Option<&'w mut Evidence>,
+    pub(super) evidence: Option<&'w mut StrictEvidence>,
     pub(super) now: Moment,
 }
 
-impl Connection {
-    pub(super) fn new(port: u16) -> Connection {
-        Connection {
+impl ConnectionTracker {
+    pub(super) fn new(port: u16) -> ConnectionTracker {
+        ConnectionTracker {
             waiting: VecDeque::new(),
             unread: VecDeque::new(),
             is_opaque: false,
             has_client_ended: false,
             is_closed: false,
-            transaction: Transaction::new(port),
-            writes: Writes::default(),
-            turns: None,
+            transaction: TransactionTracker::new(port),
+            writes: WriteTracker::default(),
+            tcp_writes: None,
         }
     }
 
-    pub(super) fn note(&mut self, event: Event, context: &mut Context<'_>) -> Option<Warning> {
+    pub(super) fn record(
+        &mut self,
+        event: ConnectionEvent,
+        context: &mut EventContext<'_>,
+    ) -> Option<JobWarning> {
         let spares_later_requests = match &event {
-            Event::Finished(outcome) => outcome.failure_kind().is_none(),
-            other => matches!(other, Event::Command(_)),
+            ConnectionEvent::Finished(outcome) => outcome.failure_kind().is_none(),
+            other => matches!(other, ConnectionEvent::Command(_)),
         };
         while !spares_later_requests && !self.unread.is_empty() {
             self.read_next(usize::MAX, context);
         }
-        let warning = self.follow(event, context);
+        let warning = self.apply(event, context);
         self.read_oldest(context);
         warning
     }
 
-    pub(super) fn note_series(&mut self, series: Series, context: &mut Context<'_>) {
-        self.unread.push_back(Unread::new(series, context.now));
+    pub(super) fn record_series(&mut self, series: RequestSeries, context: &mut EventContext<'_>) {
+        self.unread.push_back(UnparsedRequests::new(series, context.now));
         self.read_oldest(context);
     }
 
     /// Takes up to `count` unread requests that stand right behind the oldest one, because they have succeeded.
-    pub(super) fn skip_behind_oldest(&mut self, count: usize) -> Option<(Unread, CommandLine)> {
+    pub(super) fn skip_behind_oldest(&mut self, count: usize) -> Option<(UnparsedRequests, CommandLineHash)> {
         (count > 0 && self.waiting.len() == 1).then_some(())?;
         Some((self.take_unread(count)?, self.transaction.command))
     }
 
-    fn take_unread(&mut self, count: usize) -> Option<Unread> {
+    fn take_unread(&mut self, count: usize) -> Option<UnparsedRequests> {
         let taken = self.unread.front_mut()?.take(count);
         self.unread.pop_front_if(|rest| rest.len() == 0);
         Some(taken)
     }
 
-    fn read_oldest(&mut self, context: &mut Context<'_>) {
+    fn read_oldest(&mut self, context: &mut EventContext<'_>) {
         if self.waiting.is_empty() {
             self.read_next(1, context);
         }
     }
 
     /// Notes up to `count` unread requests, as of the time when they were sent.
-    fn read_next(&mut self, count: usize, context: &mut Context<'_>) {
+    fn read_next(&mut self, count: usize, context: &mut EventContext<'_>) {
         let Some(requests) = self.take_unread(count) else {
             return;
         };
@@ -100,63 +104,65 @@ impl Connection {
             let has_parts = context.evidence.is_some() && sent.request.effect.fingerprint().is_some();
             self.send(sent, context);
             if has_parts {
-                requests.parts(bytes, &mut |part| self.note_part(part, context));
+                requests.parts(bytes, &mut |part| self.record_part(part, context));
             }
         }
         context.now = now;
     }
 
-    fn follow(&mut self, event: Event, context: &mut Context<'_>) -> Option<Warning> {
+    fn apply(&mut self, event: ConnectionEvent, context: &mut EventContext<'_>) -> Option<JobWarning> {
         let now = context.now;
         match event {
-            Event::Opened => context
+            ConnectionEvent::Opened => context
                 .if_strict(|evidence| self.transaction.may_wait = !evidence.waiting_commands.is_empty()),
-            Event::Delayed(delay) => self.transaction.delay = delay,
-            Event::Command(command) => self.transaction.command = Some(command),
-            Event::LogsIn { database, effect } => self.log_in(database, effect),
-            Event::Sent(request) => self.send(Sent { request, at: now }, context),
-            Event::Extended { what, effect } => self.extend(what, effect),
-            Event::AnswerBegan => self.begin_answer(context),
-            Event::PathExists => self.note_path(context),
-            Event::Exempt => self.waiting.front_mut()?.request.is_exempt = true,
-            Event::IsWrite(effect) => {
+            ConnectionEvent::Delayed(delay) => self.transaction.delay = delay,
+            ConnectionEvent::Command(command) => self.transaction.command = Some(command),
+            ConnectionEvent::LogsIn { database, effect } => self.log_in(database, effect),
+            ConnectionEvent::Sent(request) => self.send(SentRequest { request, at: now }, context),
+            ConnectionEvent::Extended { what, effect } => self.extend(what, effect),
+            ConnectionEvent::ResponseBegan => self.begin_response(context),
+            ConnectionEvent::PathExists => self.record_path(context),
+            ConnectionEvent::Exempt => self.waiting.front_mut()?.request.is_exempt = true,
+            ConnectionEvent::IsWrite(effect) => {
                 let request = &mut self.waiting.front_mut()?.request;
                 request.is_write = true;
                 request.effect = effect;
             }
-            Event::IsRead => self.waiting.front_mut()?.request.is_read = true,
-            Event::Finished(outcome) => return self.finish(&outcome, context),
-            Event::Unsent => self.drop_unsent(context),
-            Event::RolledBack => {
-                self.follow_writes(context, Writes::roll_back);
+            ConnectionEvent::IsRead => self.waiting.front_mut()?.request.is_read = true,
+            ConnectionEvent::Finished(outcome) => return self.finish(&outcome, context),
+            ConnectionEvent::Unsent => self.drop_unsent(context),
+            ConnectionEvent::RolledBack => {
+                self.update_writes(context, WriteTracker::roll_back);
                 self.transaction.roll_back();
             }
-            Event::Aborted => {
-                self.follow_writes(context, Writes::abort);
+            ConnectionEvent::Aborted => {
+                self.update_writes(context, WriteTracker::abort);
                 context.if_strict(|evidence| self.transaction.abort(evidence, now));
             }
-            Event::Upgraded => self.is_opaque = true,
-            Event::Plain { what, has_begun } => {
+            ConnectionEvent::Upgraded => self.is_opaque = true,
+            ConnectionEvent::Plain { what, has_begun } => {
                 self.is_opaque = true;
-                context.if_strict(|_| self.turns = Some(Turns::new(what, has_begun)));
+                context.if_strict(|_| self.tcp_writes = Some(TcpWriteTracker::new(what, has_begun)));
             }
-            Event::BytesSent => self.turns.as_mut()?.note_sent(now),
-            Event::BytesReceived => self.receive_bytes(context),
-            Event::Probed { is_store_alive } => {
-                self.take_turn(context, |turns| turns.conclude(is_store_alive))
+            ConnectionEvent::BytesSent => self.tcp_writes.as_mut()?.record_sent(now),
+            ConnectionEvent::BytesReceived => self.receive_bytes(context),
+            ConnectionEvent::Probed { is_store_alive } => {
+                self.update_tcp_writes(context, |tcp_writes| tcp_writes.conclude(is_store_alive))
             }
-            Event::Goodbye => self.transaction.has_left = true,
-            Event::ClientEnded => self.end_client(context),
-            Event::GateEnded { is_broken, is_reset } => return self.end_gate(is_broken, is_reset, context),
-            Event::Closed(end) => self.close(end, context),
+            ConnectionEvent::Goodbye => self.transaction.has_left = true,
+            ConnectionEvent::ClientEnded => self.end_client(context),
+            ConnectionEvent::GateEnded { is_broken, is_reset } => {
+                return self.end_gate(is_broken, is_reset, context);
+            }
+            ConnectionEvent::Closed(end) => self.close(end, context),
         }
         None
     }
 
-    pub(super) fn note_part(&mut self, part: Part<'_>, context: &mut Context<'_>) {
-        if let Some(mut client) = context.client(&self.transaction) {
+    pub(super) fn record_part(&mut self, part: WritePart<'_>, context: &mut EventContext<'_>) {
+        if let Some(mut write_context) = context.write_context(&self.transaction) {
             let newest = self.waiting.back().map(|sent| &sent.request);
-            self.writes.note_part(part, newest, &mut client);
+            self.writes.record_part(part, newest, &mut write_context);
         }
     }
 
@@ -165,7 +171,7 @@ impl Connection {
         self.writes.is_oldest_incomplete()
     }
 
-    pub(in crate::hold) fn oldest(&self) -> Option<&Sent> {
+    pub(in crate::hold) fn oldest(&self) -> Option<&SentRequest> {
         self.waiting.front()
     }
 
@@ -178,8 +184,8 @@ impl Connection {
     }
 
     /// Whether the rest of the answers can change the verdict, although the client has gone.
-    pub(in crate::hold) fn needs_answers(&self, is_strict: bool) -> bool {
-        let matters = |Sent { request, .. }: &Sent| {
+    pub(in crate::hold) fn needs_responses(&self, is_strict: bool) -> bool {
+        let matters = |SentRequest { request, .. }: &SentRequest| {
             request.is_write || is_strict && request.effect.fingerprint().is_some()
         };
         match self.is_opaque {
@@ -189,22 +195,30 @@ impl Connection {
     }
 
     /// Whether the client's last bytes have arrived only if the store is still alive. They count as lost until
-    /// [`Event::Probed`] says so.
+    /// [`ConnectionEvent::Probed`] says so.
     pub(in crate::hold) fn needs_probe(&self) -> bool {
-        self.is_closed && self.turns.as_ref().is_some_and(Turns::is_unanswered)
+        self.is_closed
+            && self
+                .tcp_writes
+                .as_ref()
+                .is_some_and(TcpWriteTracker::is_unanswered)
     }
 
     pub(super) fn is_over(&self) -> bool {
         self.is_closed && !self.needs_probe()
     }
 
-    fn follow_writes(&mut self, context: &mut Context<'_>, note: impl FnOnce(&mut Writes, &mut Client<'_>)) {
-        if let Some(mut client) = context.client(&self.transaction) {
-            note(&mut self.writes, &mut client);
+    fn update_writes(
+        &mut self,
+        context: &mut EventContext<'_>,
+        update: impl FnOnce(&mut WriteTracker, &mut WriteContext<'_>),
+    ) {
+        if let Some(mut write_context) = context.write_context(&self.transaction) {
+            update(&mut self.writes, &mut write_context);
         }
     }
 
-    fn log_in(&mut self, database: Target, effect: Effect) {
+    fn log_in(&mut self, database: JobRequestTarget, effect: RequestEffect) {
         if let Some(login) = self.waiting.front_mut() {
             login.request.target = Some(database.clone());
             login.request.effect = effect;
@@ -212,17 +226,17 @@ impl Connection {
         self.transaction.database = Some(database);
     }
 
-    fn send(&mut self, sent: Sent, context: &mut Context<'_>) {
+    fn send(&mut self, sent: SentRequest, context: &mut EventContext<'_>) {
         // It may never get an answer. If its token is stale, the gate refuses it at once.
-        if let Effect::Pop(_) = sent.request.effect {
-            context.contact.note_answer(&sent);
+        if let RequestEffect::Pop(_) = sent.request.effect {
+            context.gate.record_response(&sent);
         }
         self.waiting.push_back(sent);
-        self.follow_writes(context, Writes::note_request);
+        self.update_writes(context, WriteTracker::record_request);
     }
 
-    fn extend(&mut self, what: Option<String>, effect: Effect) {
-        let Some(Sent { request, .. }) = self.waiting.back_mut() else {
+    fn extend(&mut self, what: Option<String>, effect: RequestEffect) {
+        let Some(SentRequest { request, .. }) = self.waiting.back_mut() else {
             return;
         };
         request.effect = request.effect.and(effect);
@@ -232,81 +246,91 @@ impl Connection {
     }
 
     /// If the client leaves now, nobody has to wait for the rest of a long result.
-    fn begin_answer(&mut self, context: &mut Context<'_>) {
+    fn begin_response(&mut self, context: &mut EventContext<'_>) {
         let Some(sent) = self.waiting.front_mut() else {
             return;
         };
         sent.request.is_write = false;
-        if sent.request.effect == Effect::Read {
-            context.if_strict(|evidence| self.transaction.note_answer(sent, evidence));
+        if sent.request.effect == RequestEffect::Read {
+            context.if_strict(|evidence| self.transaction.record_response(sent, evidence));
         }
     }
 
-    fn note_path(&self, context: &mut Context<'_>) {
-        if let Some(Sent { request, .. }) = self.oldest()
-            && request.effect != Effect::None
+    fn record_path(&self, context: &mut EventContext<'_>) {
+        if let Some(SentRequest { request, .. }) = self.oldest()
+            && request.effect != RequestEffect::None
             && let Some(target) = &request.target
         {
             let path = target.name.split('?').next().unwrap_or_default();
-            context.if_strict(|evidence| evidence.note_existing(path));
+            context.if_strict(|evidence| evidence.record_existing(path));
         }
     }
 
-    fn finish(&mut self, outcome: &Outcome, context: &mut Context<'_>) -> Option<Warning> {
+    fn finish(&mut self, outcome: &RequestOutcome, context: &mut EventContext<'_>) -> Option<JobWarning> {
         let now = context.now;
         let mut sent = self.waiting.pop_front();
         if let Some(sent) = &mut sent {
             if sent.request.is_read {
-                self.take_for_read(sent, outcome, context);
+                self.reclassify_as_read(sent, outcome, context);
             }
             context.if_strict(|evidence| self.transaction.finish(sent, outcome, evidence, now));
-            self.follow_writes(context, |writes, client| writes.finish(sent, outcome, client));
+            self.update_writes(context, |writes, write_context| {
+                writes.finish(sent, outcome, write_context)
+            });
         }
-        context.contact.note_outcome(sent.as_ref(), outcome, now)
+        context.gate.record_outcome(sent.as_ref(), outcome, now)
     }
 
     /// A request that was taken for a write has only read. So its failure doesn't count, and its success makes up only
     /// for a try of which the gate has said nothing.
-    fn take_for_read(&mut self, sent: &mut Sent, outcome: &Outcome, context: &mut Context<'_>) {
+    fn reclassify_as_read(
+        &mut self,
+        sent: &mut SentRequest,
+        outcome: &RequestOutcome,
+        context: &mut EventContext<'_>,
+    ) {
         if outcome.failure_kind().is_some() {
-            self.follow_writes(context, Writes::give_up_oldest);
+            self.update_writes(context, WriteTracker::give_up_oldest);
         } else if let Some(write) = self.transaction.write_of(sent) {
-            context.if_strict(|evidence| evidence.note_read(&write));
+            context.if_strict(|evidence| evidence.record_read(&write));
         }
         sent.request.is_write = false;
-        sent.request.effect = Effect::Read;
+        sent.request.effect = RequestEffect::Read;
     }
 
     /// The bytes may be the start of a write.
-    fn drop_unsent(&mut self, context: &mut Context<'_>) {
+    fn drop_unsent(&mut self, context: &mut EventContext<'_>) {
         let now = context.now;
-        let unsent = Sent {
-            request: Request::prelude("a request"),
+        let unsent = SentRequest {
+            request: JobRequest::setup_request("a request"),
             at: now,
         };
-        context.if_strict(|evidence| self.transaction.fail(&unsent, &Failure::broken(), evidence, now));
+        context.if_strict(|evidence| {
+            self.transaction
+                .fail(&unsent, &RequestFailure::broken(), evidence, now)
+        });
     }
 
-    fn receive_bytes(&mut self, context: &mut Context<'_>) {
+    fn receive_bytes(&mut self, context: &mut EventContext<'_>) {
         // The session no longer waits for its resource.
         if let Some(session) = self.waiting.front_mut() {
             session.request.target = None;
         }
-        self.take_turn(context, Turns::note_received);
+        self.update_tcp_writes(context, TcpWriteTracker::record_received);
     }
 
-    fn take_turn(
+    fn update_tcp_writes(
         &mut self,
-        context: &mut Context<'_>,
-        turn: impl FnOnce(&mut Turns) -> Option<(Sent, Outcome)>,
+        context: &mut EventContext<'_>,
+        update: impl FnOnce(&mut TcpWriteTracker) -> Option<(SentRequest, RequestOutcome)>,
     ) {
         let now = context.now;
-        if let Some((sent, outcome)) = self.turns.as_mut().and_then(turn) {
+        if let Some((sent, outcome)) = self.tcp_writes.as_mut().and_then(update) {
             context.if_strict(|evidence| self.transaction.finish(&sent, &outcome, evidence, now));
         }
     }
 
-    fn end_client(&mut self, context: &mut Context<'_>) {
+    fn end_client(&mut self, context: &mut EventContext<'_>) {
         let now = context.now;
         if let Some(last) = self.waiting.back() {
             context.if_strict(|evidence| self.transaction.give_up(last, evidence, now));
@@ -315,42 +339,49 @@ impl Connection {
         self.transaction.has_left = true;
     }
 
-    fn end_gate(&mut self, is_broken: bool, is_reset: bool, context: &mut Context<'_>) -> Option<Warning> {
+    fn end_gate(
+        &mut self,
+        is_broken: bool,
+        is_reset: bool,
+        context: &mut EventContext<'_>,
+    ) -> Option<JobWarning> {
         // The gate also resets a client that has left while its command waits.
         let may_be_cut = self.is_opaque || !self.has_client_ended;
         let unanswered = self.lose_unanswered(context);
         for write in unanswered.iter().filter(|sent| sent.request.is_write) {
             if is_reset && may_be_cut {
-                context.contact.note_reset(&write.request, context.now);
+                context.gate.record_reset(&write.request, context.now);
             } else if self.is_opaque {
-                context.contact.note_answer(write);
+                context.gate.record_response(write);
             }
         }
-        (is_broken && may_be_cut).then(Warning::broken_connection)
+        (is_broken && may_be_cut).then(JobWarning::broken_connection)
     }
 
-    fn close(&mut self, end: Option<End>, context: &mut Context<'_>) {
+    fn close(&mut self, end: Option<RelayEnd>, context: &mut EventContext<'_>) {
         let now = context.now;
         self.lose_unanswered(context);
-        self.follow_writes(context, Writes::end_data);
-        self.take_turn(context, |turns| turns.close(end, now));
+        self.update_writes(context, WriteTracker::end_data);
+        self.update_tcp_writes(context, |tcp_writes| tcp_writes.close(end, now));
         context.if_strict(|evidence| self.transaction.close(evidence));
         self.is_closed = true;
     }
 
-    fn lose_unanswered(&mut self, context: &mut Context<'_>) -> Vec<Sent> {
+    fn lose_unanswered(&mut self, context: &mut EventContext<'_>) -> Vec<SentRequest> {
         let now = context.now;
         let unanswered = Vec::from(std::mem::take(&mut self.waiting));
         context.if_strict(|evidence| self.transaction.lose(&unanswered, evidence, now));
-        self.follow_writes(context, |writes, client| writes.lose(&unanswered, client));
+        self.update_writes(context, |writes, write_context| {
+            writes.lose(&unanswered, write_context)
+        });
         unanswered
     }
 }
 
-impl Context<'_> {
+impl EventContext<'_> {
     /// `None` without `--strict`, and for plain TCP.
-    fn client<'c>(&'c mut self, transaction: &'c Transaction) -> Option<Client<'c>> {
-        Some(Client {
+    fn write_context<'c>(&'c mut self, transaction: &'c TransactionTracker) -> Option<WriteContext<'c>> {
+        Some(WriteContext {
             repetitions: self.evidence.as_mut()?.repetitions.as_mut()?,
             command: transaction.command,
             database: transaction.database.as_ref(),
@@ -360,9 +391,9 @@ impl Context<'_> {
         })
     }
 
-    fn if_strict(&mut self, note: impl FnOnce(&mut Evidence)) {
+    fn if_strict(&mut self, update: impl FnOnce(&mut StrictEvidence)) {
         if let Some(evidence) = &mut self.evidence {
-            note(evidence);
+            update(evidence);
         }
     }
 }

@@ -4,40 +4,40 @@ use std::hash::{Hash, Hasher};
 
 use siphasher::sip::SipHasher13;
 
-use super::request::Fingerprint;
+use super::request::WriteFingerprint;
 
 /// A part of a write of the newest request. A request can have several writes, and data can still come after its answer.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::hold) enum Part<'d> {
+pub(in crate::hold) enum WritePart<'d> {
     /// Begins a write. It stands for all that precedes the data, such as a statement's text.
-    Head(Fingerprint),
+    Head(WriteFingerprint),
     Data(&'d [u8]),
     /// Without it, the write was cut.
     End,
     /// The request only prepares a write with this head. If it fails, the client may never send the values.
-    Prepared(Fingerprint),
+    Prepared(WriteFingerprint),
 }
 
 /// A hash that doesn't depend on how its bytes are split.
 #[derive(Clone, Default)]
-pub(in crate::hold) struct Digest(SipHasher13);
+pub(in crate::hold) struct StreamHasher(SipHasher13);
 
 /// A write, as far as it has come.
-pub(super) struct Content {
-    pub(super) head: Fingerprint,
+pub(super) struct WriteContent {
+    pub(super) head: WriteFingerprint,
     pub(super) len: u64,
-    digest: Digest,
+    digest: StreamHasher,
     /// The hashes at the length 0, and at each power of two from [`CHECKPOINT_MIN`] on.
-    checkpoints: Vec<Fingerprint>,
+    checkpoints: Vec<WriteFingerprint>,
     /// The lengths at which earlier writes with this head were cut, in ascending order.
     cuts: Vec<u64>,
     /// The hashes at those lengths.
-    at_cuts: Vec<Fingerprint>,
+    at_cuts: Vec<WriteFingerprint>,
 }
 
-impl Digest {
-    pub(in crate::hold) fn of(bytes: &[u8]) -> Digest {
-        let mut digest = Digest::default();
+impl StreamHasher {
+    pub(in crate::hold) fn of(bytes: &[u8]) -> StreamHasher {
+        let mut digest = StreamHasher::default();
         digest.add(bytes);
         digest
     }
@@ -46,16 +46,16 @@ impl Digest {
         self.0.write(bytes);
     }
 
-    pub(in crate::hold) fn fingerprint(&self) -> Fingerprint {
-        Fingerprint(self.0.finish())
+    pub(in crate::hold) fn fingerprint(&self) -> WriteFingerprint {
+        WriteFingerprint(self.0.finish())
     }
 }
 
-impl Content {
-    pub(super) fn new(head: Fingerprint, cuts: Vec<u64>) -> Content {
-        let mut digest = Digest::default();
+impl WriteContent {
+    pub(super) fn new(head: WriteFingerprint, cuts: Vec<u64>) -> WriteContent {
+        let mut digest = StreamHasher::default();
         head.hash(&mut digest.0);
-        Content {
+        WriteContent {
             head,
             len: 0,
             checkpoints: vec![digest.fingerprint()],
@@ -83,16 +83,16 @@ impl Content {
         }
     }
 
-    pub(super) fn fingerprint(&self) -> Fingerprint {
+    pub(super) fn fingerprint(&self) -> WriteFingerprint {
         self.digest.fingerprint()
     }
 
-    pub(super) fn last_checkpoint(&self) -> Fingerprint {
+    pub(super) fn last_checkpoint(&self) -> WriteFingerprint {
         *self.checkpoints.last().expect("the length 0 has one")
     }
 
     /// The hashes by which a cut write can recognise this one.
-    pub(super) fn into_prefixes(mut self) -> Vec<Fingerprint> {
+    pub(super) fn into_prefixes(mut self) -> Vec<WriteFingerprint> {
         self.checkpoints.append(&mut self.at_cuts);
         self.checkpoints
     }

@@ -2,22 +2,22 @@
 
 use std::time::Duration;
 
-use super::failure::Failure;
-use super::request::{Effect, Fingerprint, Request, Target};
-use crate::report::{Refusal, RefusalKind};
-use crate::wire::report::Fencing;
+use super::failure::RequestFailure;
+use super::request::{JobRequest, JobRequestTarget, RequestEffect, WriteFingerprint};
+use crate::report::{GateRefusal, RefusalKind};
+use crate::wire::report::FencingStatus;
 
 /// One local port.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(in crate::hold) struct PortId {
-    pub(in crate::hold) way: usize,
+    pub(in crate::hold) route: usize,
     /// A way has several gates if its client chooses among the URL's hosts. The nodes of a cluster share one.
     pub(in crate::hold) gate: usize,
     pub(in crate::hold) number: u16,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(in crate::hold) struct ConnectionId {
+pub(in crate::hold) struct JobConnectionId {
     pub(in crate::hold) port: PortId,
     /// No two connections have the same.
     pub(in crate::hold) serial: u64,
@@ -25,36 +25,36 @@ pub(in crate::hold) struct ConnectionId {
 
 /// What happens on one connection. Requests are answered in the order in which they were sent.
 #[derive(Clone, Debug)]
-pub(in crate::hold) enum Event {
+pub(in crate::hold) enum ConnectionEvent {
     /// The client has connected.
     Opened,
     /// `hold` has needed this long to reach the gate, and has read no request meanwhile.
     Delayed(Duration),
-    /// The client's command line. See [`super::Judge::wants_command`].
-    Command(Fingerprint),
+    /// The client's command line. See [`super::JobJudge::wants_command`].
+    Command(WriteFingerprint),
     /// The oldest request is a login to this database, which is the target of all later requests.
     LogsIn {
-        database: Target,
-        effect: Effect,
+        database: JobRequestTarget,
+        effect: RequestEffect,
     },
-    Sent(Request),
+    Sent(JobRequest),
     /// The newest request has got a further part. `what` is a better name for it.
     Extended {
         what: Option<String>,
-        effect: Effect,
+        effect: RequestEffect,
     },
     /// The answer to the oldest request has begun, and may be long.
-    AnswerBegan,
+    ResponseBegan,
     /// The answer to the oldest request shows that its path exists.
     PathExists,
     /// The oldest request has a rule with `action: pass`.
     Exempt,
     /// The gate takes the oldest request for a write, with this effect.
-    IsWrite(Effect),
+    IsWrite(RequestEffect),
     /// The gate takes the oldest request for a read.
     IsRead,
     /// The oldest request has ended.
-    Finished(Outcome),
+    Finished(RequestOutcome),
     /// `hold` resets the connection, and has not forwarded the client's last bytes.
     Unsent,
     /// The client or the store has given the open transaction up.
@@ -71,7 +71,7 @@ pub(in crate::hold) enum Event {
     },
     BytesSent,
     BytesReceived,
-    /// The answer to [`super::Connection::needs_probe`].
+    /// The answer to [`super::ConnectionTracker::needs_probe`].
     Probed {
         is_store_alive: bool,
     },
@@ -86,15 +86,15 @@ pub(in crate::hold) enum Event {
         is_reset: bool,
     },
     /// Both directions have stopped. `None` if the connection never got to the gate.
-    Closed(Option<End>),
+    Closed(Option<RelayEnd>),
 }
 
 /// How a request has ended.
 #[derive(Clone, Debug)]
-pub(in crate::hold) enum Outcome {
+pub(in crate::hold) enum RequestOutcome {
     /// It has succeeded, and no transaction is open.
     Done,
-    /// It takes effect with a later [`Outcome::Done`].
+    /// It takes effect with a later [`RequestOutcome::Done`].
     Uncommitted,
     /// The store's own error. That is the job's business.
     Declined,
@@ -103,27 +103,27 @@ pub(in crate::hold) enum Outcome {
     /// The store has refused a login. That is the job's business, and shows nothing about the store.
     NoSession,
     /// The answer is neither the store's nor a refusal with a reason. A proxy gives such answers, or a check of logins.
-    Intercepted(Failure),
+    Intercepted(RequestFailure),
     /// The gate has refused its login, with this detail. Many clients send the right one only after such an answer.
     WrongLogin(String),
-    Refused(Refused),
+    Refused(RefusalWithHint),
     /// It got no answer.
-    Failed(Failure),
+    Failed(RequestFailure),
 }
 
 /// A refusal of the gate.
 #[derive(Clone, Debug)]
-pub(in crate::hold) struct Refused {
-    pub(in crate::hold) refusal: Refusal,
+pub(in crate::hold) struct RefusalWithHint {
+    pub(in crate::hold) refusal: GateRefusal,
     /// What the user can do, as the end of a message.
-    pub(in crate::hold) cure: &'static str,
+    pub(in crate::hold) hint: &'static str,
     /// A refusal for the token counts also if the request is no write.
     pub(in crate::hold) counts_for_reads: bool,
 }
 
 /// How a connection has ended.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::hold) struct End {
+pub(in crate::hold) struct RelayEnd {
     /// The client has ended its side before the gate.
     pub(in crate::hold) is_by_client: bool,
     /// The connection to the gate has not ended in good order.
@@ -144,7 +144,7 @@ pub(in crate::hold) enum PortEvent {
     /// A request has passed. `fencing` is what its answer says, if that is a gate's.
     Passed {
         what: String,
-        fencing: Option<Fencing>,
+        fencing: Option<FencingStatus>,
         has_token: bool,
     },
     /// `hold` itself has dropped a write, because it could not tell whose it was.
@@ -165,23 +165,23 @@ pub(in crate::hold) enum NodeEvent {
     /// The gate has not answered yet, but `connect` has succeeded. The job may take what it writes now for sent.
     Late,
     Opened,
-    Refused(Refused),
+    Refused(RefusalWithHint),
     /// The gate or the lock service has failed, with this message.
     Failed(String),
 }
 
-impl Outcome {
+impl RequestOutcome {
     /// `None` if the store has answered.
     pub(super) fn failure_kind(&self) -> Option<RefusalKind> {
         match self {
-            Outcome::Done
-            | Outcome::Uncommitted
-            | Outcome::Declined
-            | Outcome::Unavailable
-            | Outcome::NoSession => None,
-            Outcome::Intercepted(failure) | Outcome::Failed(failure) => Some(failure.kind),
-            Outcome::WrongLogin(_) => Some(RefusalKind::Final),
-            Outcome::Refused(refused) => Some(refused.refusal.kind()),
+            RequestOutcome::Done
+            | RequestOutcome::Uncommitted
+            | RequestOutcome::Declined
+            | RequestOutcome::Unavailable
+            | RequestOutcome::NoSession => None,
+            RequestOutcome::Intercepted(failure) | RequestOutcome::Failed(failure) => Some(failure.kind),
+            RequestOutcome::WrongLogin(_) => Some(RefusalKind::Final),
+            RequestOutcome::Refused(refused) => Some(refused.refusal.kind()),
         }
     }
 }

@@ -3,83 +3,87 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::failure::Failure;
-use super::repetitions::{KEPT_MAX, RECENT_MAX, Repetitions};
-use super::request::{Fingerprint, Target};
+use super::failure::RequestFailure;
+use super::repetitions::{KEPT_MAX, RECENT_MAX, RepetitionTracker};
+use super::request::{JobRequestTarget, WriteFingerprint};
 use crate::base::Moment;
 
 #[derive(Default)]
-pub(super) struct Evidence {
+pub(super) struct StrictEvidence {
     pub(super) has_reached_store: bool,
-    missing: HashMap<Fingerprint, Missing>,
+    missing: HashMap<WriteFingerprint, MissingWrite>,
     /// More writes have failed than can be kept.
     pub(super) has_overflowed: bool,
     /// When the store's latest answered writes were sent.
-    answered: HashMap<Fingerprint, Moment>,
+    answered: HashMap<WriteFingerprint, Moment>,
     /// The same for the targets of successful writes.
-    pub(super) written: HashMap<Target, Moment>,
+    pub(super) written: HashMap<JobRequestTarget, Moment>,
     pub(super) last_write: Option<Moment>,
     /// Paths that exist at the store, without a last slash.
     folders: HashSet<String>,
     /// The local ports whose node or gate has served its latest session.
     alive: HashSet<u16>,
     /// The command lines that have found the store down, and have had no session since.
-    pub(super) waiting_commands: HashSet<Fingerprint>,
+    pub(super) waiting_commands: HashSet<WriteFingerprint>,
     /// For the rule of `--exact`. Plain TCP has none.
-    pub(super) repetitions: Option<Repetitions>,
+    pub(super) repetitions: Option<RepetitionTracker>,
 }
 
-pub(super) struct Write {
+pub(super) struct WriteRecord {
     pub(super) what: String,
-    pub(super) fingerprint: Fingerprint,
-    pub(super) target: Option<Target>,
+    pub(super) fingerprint: WriteFingerprint,
+    pub(super) target: Option<JobRequestTarget>,
     pub(super) is_new_folder: bool,
     /// Otherwise it may be a read.
     pub(super) is_certain: bool,
     pub(super) sent_at: Moment,
 }
 
-pub(super) struct Missing {
-    pub(super) write: Write,
-    pub(super) failure: Failure,
-    pub(super) repetition: Repetition,
+pub(super) struct MissingWrite {
+    pub(super) write: WriteRecord,
+    pub(super) failure: RequestFailure,
+    pub(super) repetition: RepetitionRule,
     /// Only a write that is sent after this can be the repetition.
     pub(super) since: Moment,
     /// The local port, if only a prelude has failed and the client may turn to another node.
     pub(super) node: Option<u16>,
     /// The client's command line, if only a prelude has failed and the store was down. It would have failed without the
     /// gate too. So it was only a wait for the store if the same command gets a session later.
-    pub(super) command: Option<Fingerprint>,
+    pub(super) command: Option<WriteFingerprint>,
 }
 
 /// Which later write makes up for a missing one.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Repetition {
+pub(super) enum RepetitionRule {
     SameWrite,
     SameResource,
     AnyWrite,
 }
 
-impl Evidence {
-    pub(super) fn new(is_readable: bool) -> Evidence {
-        Evidence {
-            repetitions: is_readable.then(Repetitions::default),
-            ..Evidence::default()
+impl StrictEvidence {
+    pub(super) fn new(is_readable: bool) -> StrictEvidence {
+        StrictEvidence {
+            repetitions: is_readable.then(RepetitionTracker::default),
+            ..StrictEvidence::default()
         }
     }
 
     /// Whether a write may wait for its repetition.
     pub(super) fn has_failures(&self) -> bool {
-        !self.missing.is_empty() || self.repetitions.as_ref().is_some_and(Repetitions::has_losses)
+        !self.missing.is_empty()
+            || self
+                .repetitions
+                .as_ref()
+                .is_some_and(RepetitionTracker::has_losses)
     }
 
-    pub(super) fn take_repetitions(&mut self) -> Option<Repetitions> {
+    pub(super) fn take_repetitions(&mut self) -> Option<RepetitionTracker> {
         self.drop_repeated();
         self.repetitions.take()
     }
 
     /// Forgets the missing writes that need no question to a gate. Returns the others.
-    pub(super) fn take_missing(&mut self, has_led: bool) -> Vec<Missing> {
+    pub(super) fn take_missing(&mut self, has_led: bool) -> Vec<MissingWrite> {
         self.drop_repeated();
         let all = std::mem::take(&mut self.missing).into_values();
         // A command that never led had no reason to write.
@@ -87,7 +91,7 @@ impl Evidence {
     }
 
     /// The store has this path, and so each folder above it.
-    pub(super) fn note_existing(&mut self, path: &str) {
+    pub(super) fn record_existing(&mut self, path: &str) {
         if self.folders.len() >= KEPT_MAX {
             self.drop_repeated();
             self.folders.clear();
@@ -100,7 +104,7 @@ impl Evidence {
         }
     }
 
-    pub(super) fn note_alive(&mut self, node: u16) {
+    pub(super) fn record_alive(&mut self, node: u16) {
         if self.alive.insert(node) {
             self.missing
                 .retain(|_, missing| missing.node.is_none_or(|failed| failed == node));
@@ -108,12 +112,12 @@ impl Evidence {
     }
 
     /// Returns whether another node still answers. Clients also try nodes that are down.
-    pub(super) fn note_down(&mut self, node: u16) -> bool {
+    pub(super) fn record_down(&mut self, node: u16) -> bool {
         self.alive.remove(&node);
         !self.alive.is_empty()
     }
 
-    pub(super) fn note_missing(&mut self, missing: Missing) {
+    pub(super) fn record_missing(&mut self, missing: MissingWrite) {
         let fingerprint = missing.write.fingerprint;
         if self.missing.len() < KEPT_MAX || self.missing.contains_key(&fingerprint) {
             self.missing.insert(fingerprint, missing);
@@ -123,7 +127,7 @@ impl Evidence {
     }
 
     /// The store has answered the write, perhaps with an error.
-    pub(super) fn note_answered(&mut self, write: Fingerprint, sent_at: Moment) {
+    pub(super) fn record_answered(&mut self, write: WriteFingerprint, sent_at: Moment) {
         if self.answered.len() >= RECENT_MAX {
             self.drop_repeated();
             self.answered.clear();
@@ -136,15 +140,15 @@ impl Evidence {
     }
 
     /// The gate has answered this request as a read. An earlier try without any answer may have been the same.
-    pub(super) fn note_read(&mut self, read: &Write) {
+    pub(super) fn record_read(&mut self, read: &WriteRecord) {
         let missing = self.missing.get(&read.fingerprint);
         if missing.is_some_and(|missing| missing.failure.is_unanswered && missing.since < read.sent_at) {
             self.missing.remove(&read.fingerprint);
         }
     }
 
-    pub(super) fn note_written(&mut self, write: Write) {
-        self.note_answered(write.fingerprint, write.sent_at);
+    pub(super) fn record_written(&mut self, write: WriteRecord) {
+        self.record_answered(write.fingerprint, write.sent_at);
         if !write.is_certain {
             return;
         }
@@ -159,14 +163,14 @@ impl Evidence {
 
     fn drop_repeated(&mut self) {
         let mut all = std::mem::take(&mut self.missing);
-        all.retain(|_, missing| !self.is_repeated(missing) && !self.is_probe(&missing.write));
+        all.retain(|_, missing| !self.is_repeated(missing) && !self.creates_existing_folder(&missing.write));
         self.missing = all;
         if let Some(repetitions) = &mut self.repetitions {
-            repetitions.drop_probes(|folder| self.folders.contains(folder.trim_end_matches('/')));
+            repetitions.drop_existing_folders(|folder| self.folders.contains(folder.trim_end_matches('/')));
         }
     }
 
-    fn is_repeated(&self, missing: &Missing) -> bool {
+    fn is_repeated(&self, missing: &MissingWrite) -> bool {
         if let Some(command) = &missing.command
             && !self.waiting_commands.contains(command)
         {
@@ -174,14 +178,14 @@ impl Evidence {
         }
         let write = &missing.write;
         let other = match missing.repetition {
-            Repetition::SameWrite => None,
-            Repetition::SameResource => write.target.as_ref().and_then(|target| self.written.get(target)),
-            Repetition::AnyWrite => self.last_write.as_ref(),
+            RepetitionRule::SameWrite => None,
+            RepetitionRule::SameResource => write.target.as_ref().and_then(|target| self.written.get(target)),
+            RepetitionRule::AnyWrite => self.last_write.as_ref(),
         };
         self.answered.get(&write.fingerprint).max(other) > Some(&missing.since)
     }
 
-    fn is_probe(&self, write: &Write) -> bool {
+    fn creates_existing_folder(&self, write: &WriteRecord) -> bool {
         let folder = write.target.as_ref().filter(|_| write.is_new_folder);
         folder.is_some_and(|folder| self.folders.contains(folder.name.trim_end_matches('/')))
     }

@@ -3,26 +3,31 @@
 
 use std::time::Duration;
 
-use super::cause::Warning;
-use super::request::{Fingerprint, Request};
+use super::cause::JobWarning;
+use super::request::{JobRequest, WriteFingerprint};
 use crate::base::Moment;
 
 /// The requests whose login one gate has refused, the oldest first.
 #[derive(Default)]
-pub(super) struct Logins {
+pub(super) struct RefusedLogins {
     refused: Vec<RefusedLogin>,
     has_warned: bool,
 }
 
 struct RefusedLogin {
-    request: Fingerprint,
+    request: WriteFingerprint,
     detail: String,
     at: Moment,
 }
 
-impl Logins {
+impl RefusedLogins {
     /// A service may never end. So it gets the warning as soon as its refusals have gone on for a while.
-    pub(super) fn note_refused(&mut self, request: &Request, detail: &str, now: Moment) -> Option<Warning> {
+    pub(super) fn record_refused(
+        &mut self,
+        request: &JobRequest,
+        detail: &str,
+        now: Moment,
+    ) -> Option<JobWarning> {
         if self.refused.len() < REFUSED_MAX {
             self.refused.push(RefusedLogin {
                 request: identify(request),
@@ -34,21 +39,21 @@ impl Logins {
         has_lasted.then(|| self.take_warning())?
     }
 
-    pub(super) fn note_accepted(&mut self, request: &Request) {
+    pub(super) fn record_accepted(&mut self, request: &JobRequest) {
         self.refused.retain(|login| login.request != identify(request));
     }
 
     /// There is at most one.
-    pub(super) fn take_warning(&mut self) -> Option<Warning> {
+    pub(super) fn take_warning(&mut self) -> Option<JobWarning> {
         let first = self.refused.first().filter(|_| !self.has_warned)?;
         self.has_warned = true;
-        Some(Warning::refused_login(&first.detail))
+        Some(JobWarning::refused_login(&first.detail))
     }
 }
 
 /// The target has the query too, which is all that tells git's push from its fetch.
-fn identify(request: &Request) -> Fingerprint {
-    Fingerprint::of((&request.what, &request.target))
+fn identify(request: &JobRequest) -> WriteFingerprint {
+    WriteFingerprint::of((&request.what, &request.target))
 }
 
 /// A client answers a challenge within this time.

@@ -10,20 +10,20 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use super::content::Content;
-use super::failure::Failure;
-use super::request::{Fingerprint, Target};
+use super::content::WriteContent;
+use super::failure::RequestFailure;
+use super::request::{JobRequestTarget, WriteFingerprint};
 use crate::base::Moment;
 
 #[derive(Default)]
-pub(super) struct Repetitions {
-    lost: Vec<(Wanted, Loss)>,
+pub(super) struct RepetitionTracker {
+    lost: Vec<(RepetitionKey, LostWrite)>,
     /// The latest whole writes that have arrived or failed, and have repeated none yet. Each with its time of sending.
-    attempts: Vec<(Fingerprint, Moment)>,
+    attempts: Vec<(WriteFingerprint, Moment)>,
     /// The latest prefixes and preludes that have arrived, each hashed with its command line.
-    starts: Vec<(Fingerprint, Moment)>,
+    starts: Vec<(WriteFingerprint, Moment)>,
     /// For each head, the lengths at which writes were cut.
-    cuts: HashMap<Fingerprint, BTreeSet<u64>>,
+    cuts: HashMap<WriteFingerprint, BTreeSet<u64>>,
     /// How many entries are newer than the last comparison.
     uncompared: usize,
     /// More writes have failed than can be kept.
@@ -33,9 +33,9 @@ pub(super) struct Repetitions {
 }
 
 /// A write that a client has sent, or has begun to send.
-pub(super) struct Attempt {
+pub(super) struct WriteAttempt {
     pub(super) what: String,
-    pub(super) content: Content,
+    pub(super) content: WriteContent,
     pub(super) is_whole: bool,
     /// The folder that it creates, if it does nothing else.
     pub(super) new_folder: Option<String>,
@@ -43,65 +43,65 @@ pub(super) struct Attempt {
 }
 
 #[derive(Clone)]
-pub(super) struct Loss {
+pub(super) struct LostWrite {
     pub(super) what: String,
-    pub(super) failure: Failure,
+    pub(super) failure: RequestFailure,
     /// Only what is sent after this can be the repetition.
     pub(super) since: Moment,
     pub(super) new_folder: Option<String>,
 }
 
 /// A client's command line, if `hold` has found it.
-pub(super) type CommandLine = Option<Fingerprint>;
+pub(super) type CommandLineHash = Option<WriteFingerprint>;
 
 /// What repeats a loss.
 #[derive(Clone, Copy)]
-enum Wanted {
-    Whole(Fingerprint),
+enum RepetitionKey {
+    Whole(WriteFingerprint),
     /// A write that began before `known_at` has no hash at the length of `seen`. For it, `checkpoint` is enough.
     Prefix {
-        seen: Fingerprint,
+        seen: WriteFingerprint,
         /// A repetition with this as its whole content has nothing unseen.
-        content: Fingerprint,
-        checkpoint: Fingerprint,
+        content: WriteFingerprint,
+        checkpoint: WriteFingerprint,
         known_at: Moment,
     },
-    Prelude(Fingerprint),
+    SetupRequest(WriteFingerprint),
 }
 
 /// Entries that can be searched by their hash and time. The number tells equal ones apart.
-struct Index(BTreeSet<(Fingerprint, Moment, usize)>);
+struct FingerprintIndex(BTreeSet<(WriteFingerprint, Moment, usize)>);
 
-impl Repetitions {
-    pub(super) fn begin(&self, head: Fingerprint) -> Content {
+impl RepetitionTracker {
+    pub(super) fn begin(&self, head: WriteFingerprint) -> WriteContent {
         let cuts = self.cuts.get(&head).into_iter().flatten();
-        Content::new(head, cuts.copied().collect())
+        WriteContent::new(head, cuts.copied().collect())
     }
 
     /// The store has answered the write, perhaps with an error of its own.
-    pub(super) fn note_arrived(&mut self, attempt: Attempt, command: CommandLine) {
+    pub(super) fn record_arrived(&mut self, attempt: WriteAttempt, command: CommandLineHash) {
         if attempt.is_whole {
             self.attempts
                 .push((attempt.content.fingerprint(), attempt.sent_at));
         }
         for prefix in attempt.content.into_prefixes() {
             self.starts
-                .push((Fingerprint::of((command, prefix)), attempt.sent_at));
+                .push((WriteFingerprint::of((command, prefix)), attempt.sent_at));
         }
         self.count();
     }
 
-    pub(super) fn note_lost(
+    pub(super) fn record_lost(
         &mut self,
-        attempt: Attempt,
-        command: CommandLine,
-        (failure, since): (Failure, Moment),
+        attempt: WriteAttempt,
+        command: CommandLineHash,
+        (failure, since): (RequestFailure, Moment),
         now: Moment,
     ) {
         let content = &attempt.content;
-        let wanted = if attempt.is_whole {
+        let key = if attempt.is_whole {
             self.attempts.push((content.fingerprint(), attempt.sent_at));
-            Wanted::Whole(content.fingerprint())
+            RepetitionKey::Whole(content.fingerprint())
         } else {
             let checkpoint = content.last_checkpoint();
             let seen = if self.keep_cut(content) {
@@ -109,34 +109,47 @@ impl Repetitions {
             } else {
                 checkpoint
             };
-            Wanted::Prefix {
-                seen: Fingerprint::of((command, seen)),
+            RepetitionKey::Prefix {
+                seen: WriteFingerprint::of((command, seen)),
                 content: content.fingerprint(),
-                checkpoint: Fingerprint::of((command, checkpoint)),
+                checkpoint: WriteFingerprint::of((command, checkpoint)),
                 known_at: now,
             }
         };
-        let loss = Loss {
+        let loss = LostWrite {
             what: attempt.what,
             failure,
             since,
             new_folder: attempt.new_folder,
         };
-        self.lost.push((wanted, loss));
+        self.lost.push((key, loss));
         self.count();
     }
 
     /// A login can fail before it has named its database. Then one to any database repeats it.
-    pub(super) fn note_prelude(&mut self, command: CommandLine, database: Option<&Target>, sent_at: Moment) {
+    pub(super) fn record_setup_request(
+        &mut self,
+        command: CommandLineHash,
+        database: Option<&JobRequestTarget>,
+        sent_at: Moment,
+    ) {
         for database in [database, None] {
-            self.starts.push((Fingerprint::of((command, database)), sent_at));
+            self.starts
+                .push((WriteFingerprint::of((command, database)), sent_at));
         }
         self.count();
     }
 
-    pub(super) fn note_lost_prelude(&mut self, command: CommandLine, database: Option<&Target>, loss: Loss) {
-        self.lost
-            .push((Wanted::Prelude(Fingerprint::of((command, database))), loss));
+    pub(super) fn record_lost_setup_request(
+        &mut self,
+        command: CommandLineHash,
+        database: Option<&JobRequestTarget>,
+        loss: LostWrite,
+    ) {
+        self.lost.push((
+            RepetitionKey::SetupRequest(WriteFingerprint::of((command, database))),
+            loss,
+        ));
         self.count();
     }
 
@@ -146,26 +159,26 @@ impl Repetitions {
     }
 
     /// A write that creates a folder is not missing if the folder exists.
-    pub(super) fn drop_probes(&mut self, exists: impl Fn(&str) -> bool) {
+    pub(super) fn drop_existing_folders(&mut self, exists: impl Fn(&str) -> bool) {
         self.lost
             .retain(|(_, loss)| !loss.new_folder.as_deref().is_some_and(&exists));
     }
 
     /// The oldest loss without a repetition. A write says more than a prelude, and a command that never led had no reason
     /// to write after its prelude.
-    pub(super) fn first_missing(&mut self, has_led: bool) -> Option<Loss> {
+    pub(super) fn first_missing(&mut self, has_led: bool) -> Option<LostWrite> {
         self.compare();
         let all = self
             .lost
             .iter()
-            .map(|(wanted, loss)| (matches!(wanted, Wanted::Prelude(_)), loss));
-        let counted = all.filter(|(is_prelude, _)| has_led || !is_prelude);
-        let (_, first) = counted.min_by_key(|(is_prelude, loss)| (*is_prelude, loss.since))?;
+            .map(|(key, loss)| (matches!(key, RepetitionKey::SetupRequest(_)), loss));
+        let counted = all.filter(|(is_setup_request, _)| has_led || !is_setup_request);
+        let (_, first) = counted.min_by_key(|(is_setup_request, loss)| (*is_setup_request, loss.since))?;
         Some(first.clone())
     }
 
     /// False if later writes get no further hash at this length.
-    fn keep_cut(&mut self, content: &Content) -> bool {
+    fn keep_cut(&mut self, content: &WriteContent) -> bool {
         if content.len == 0 || self.cuts.len() >= RECENT_MAX {
             return false;
         }
@@ -195,15 +208,15 @@ impl Repetitions {
         if self.lost.is_empty() {
             return self.cuts.clear();
         }
-        let mut attempts = Index::of(&self.attempts);
-        let wholes = Index::of(&self.attempts);
-        let starts = Index::of(&self.starts);
-        let mut preludes = BTreeSet::new();
+        let mut attempts = FingerprintIndex::of(&self.attempts);
+        let wholes = FingerprintIndex::of(&self.attempts);
+        let starts = FingerprintIndex::of(&self.starts);
+        let mut setup_requests = BTreeSet::new();
         // The latest loss has the fewest repetitions to choose from, and can stand for earlier ones of the same prelude.
         self.lost.sort_by_key(|(_, loss)| std::cmp::Reverse(loss.since));
-        self.lost.retain(|(wanted, loss)| match *wanted {
-            Wanted::Whole(content) => !attempts.take_next(content, loss.since),
-            Wanted::Prefix {
+        self.lost.retain(|(key, loss)| match *key {
+            RepetitionKey::Whole(content) => !attempts.take_next(content, loss.since),
+            RepetitionKey::Prefix {
                 seen,
                 content,
                 checkpoint,
@@ -218,8 +231,8 @@ impl Repetitions {
                 }
                 is_missing
             }
-            Wanted::Prelude(prelude) => {
-                starts.next(prelude, loss.since).is_none() && preludes.insert(prelude)
+            RepetitionKey::SetupRequest(setup_request) => {
+                starts.next(setup_request, loss.since).is_none() && setup_requests.insert(setup_request)
             }
         });
         self.attempts = attempts
@@ -231,19 +244,19 @@ impl Repetitions {
     }
 }
 
-impl Index {
-    fn of(entries: &[(Fingerprint, Moment)]) -> Index {
+impl FingerprintIndex {
+    fn of(entries: &[(WriteFingerprint, Moment)]) -> FingerprintIndex {
         let numbered = entries.iter().enumerate();
-        Index(numbered.map(|(number, &(hash, at))| (hash, at, number)).collect())
+        FingerprintIndex(numbered.map(|(number, &(hash, at))| (hash, at, number)).collect())
     }
 
     /// The first entry with this hash that is later than `since`.
-    fn next(&self, hash: Fingerprint, since: Moment) -> Option<(Fingerprint, Moment, usize)> {
+    fn next(&self, hash: WriteFingerprint, since: Moment) -> Option<(WriteFingerprint, Moment, usize)> {
         let next = self.0.range((hash, since, usize::MAX)..).next();
         next.copied().filter(|(found, ..)| *found == hash)
     }
 
-    fn take_next(&mut self, hash: Fingerprint, since: Moment) -> bool {
+    fn take_next(&mut self, hash: WriteFingerprint, since: Moment) -> bool {
         self.next(hash, since).is_some_and(|entry| self.0.remove(&entry))
     }
 }

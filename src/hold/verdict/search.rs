@@ -3,30 +3,30 @@
 
 use std::collections::HashMap;
 
-use super::evidence::{Evidence, Missing, Repetition};
-use super::request::Target;
+use super::evidence::{MissingWrite, RepetitionRule, StrictEvidence};
+use super::request::JobRequestTarget;
 use crate::base::Moment;
 
 #[derive(Default)]
-pub(super) struct Search {
+pub(super) struct ResourceSearch {
     /// The last one is searched for now. The search ends at the first write that was not repeated.
-    missing: Vec<Missing>,
+    missing: Vec<MissingWrite>,
     /// The resources of that write, once the gate has named them.
-    wanted: Option<Vec<String>>,
+    needed_resources: Option<Vec<String>>,
     /// The written targets that were not asked for yet. The latest is the last.
-    unasked: Vec<(Target, Moment)>,
+    unasked: Vec<(JobRequestTarget, Moment)>,
     /// When each resource was last written.
     written: HashMap<String, Moment>,
     last_write: Option<Moment>,
 }
 
-impl Search {
-    pub(super) fn new(mut evidence: Evidence, has_led: bool) -> Search {
+impl ResourceSearch {
+    pub(super) fn new(mut evidence: StrictEvidence, has_led: bool) -> ResourceSearch {
         let mut missing = evidence.take_missing(has_led);
         // Those that need no question are looked at first.
         missing.sort_by_key(|one| {
             (
-                one.repetition == Repetition::SameResource,
+                one.repetition == RepetitionRule::SameResource,
                 one.since,
                 one.write.fingerprint,
             )
@@ -34,34 +34,34 @@ impl Search {
         missing.reverse();
         let mut unasked: Vec<_> = evidence.written.into_iter().collect();
         unasked.sort_by_key(|(_, sent_at)| *sent_at);
-        Search {
+        ResourceSearch {
             missing,
             unasked,
             last_write: evidence.last_write,
-            ..Search::default()
+            ..ResourceSearch::default()
         }
     }
 
-    pub(super) fn first_missing(&self) -> Option<&Missing> {
+    pub(super) fn first_missing(&self) -> Option<&MissingWrite> {
         self.missing.last()
     }
 
     /// `None` if no answer could show that the first missing write was repeated.
-    pub(super) fn question(&self) -> Option<&Target> {
+    pub(super) fn query(&self) -> Option<&JobRequestTarget> {
         let missing = self.first_missing()?;
-        if missing.repetition != Repetition::SameResource || self.last_write <= Some(missing.since) {
+        if missing.repetition != RepetitionRule::SameResource || self.last_write <= Some(missing.since) {
             return None;
         }
-        let Some(wanted) = &self.wanted else {
+        let Some(needed) = &self.needed_resources else {
             return missing.write.target.as_ref();
         };
         let (target, sent_at) = self.unasked.last()?;
-        (!wanted.is_empty() && *sent_at > missing.since).then_some(target)
+        (!needed.is_empty() && *sent_at > missing.since).then_some(target)
     }
 
-    pub(super) fn note_resources(&mut self, resources: Vec<String>) {
-        if self.wanted.is_none() {
-            self.wanted = Some(resources);
+    pub(super) fn record_resources(&mut self, resources: Vec<String>) {
+        if self.needed_resources.is_none() {
+            self.needed_resources = Some(resources);
         } else if let Some((_, sent_at)) = self.unasked.pop() {
             for name in resources {
                 self.written.entry(name).or_insert(sent_at);
@@ -69,15 +69,15 @@ impl Search {
         }
         if self.is_repeated() {
             self.missing.pop();
-            self.wanted = None;
+            self.needed_resources = None;
         }
     }
 
     fn is_repeated(&self) -> bool {
-        let (Some(missing), Some(wanted)) = (self.first_missing(), &self.wanted) else {
+        let (Some(missing), Some(needed)) = (self.first_missing(), &self.needed_resources) else {
             return false;
         };
         let is_written = |name| self.written.get(name) > Some(&missing.since);
-        !wanted.is_empty() && wanted.iter().all(is_written)
+        !needed.is_empty() && needed.iter().all(is_written)
     }
 }

@@ -7,55 +7,55 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::contact::Contact;
-use super::content::Part;
-use super::evidence::Evidence;
-use super::repetitions::{CommandLine, RECENT_MAX};
-use super::request::{Request, Sent};
-use super::transaction::Transaction;
+use super::content::WritePart;
+use super::evidence::StrictEvidence;
+use super::gate_tracker::GateTracker;
+use super::repetitions::{CommandLineHash, RECENT_MAX};
+use super::request::{JobRequest, SentRequest};
+use super::transaction::TransactionTracker;
 use super::writes::record_arrived;
 use crate::base::Moment;
 
 /// Whole requests that were sent together. Each is a read or a write by itself, outside a transaction, and names its
 /// own target.
-pub(in crate::hold) struct Series {
+pub(in crate::hold) struct RequestSeries {
     pub(in crate::hold) bytes: Vec<u8>,
     /// Where each request ends.
     pub(in crate::hold) ends: Vec<u32>,
-    pub(in crate::hold) reader: Box<dyn ReadRequest>,
+    pub(in crate::hold) reader: Box<dyn SeriesParser>,
 }
 
-/// Knows the protocol of a [`Series`].
-pub(in crate::hold) trait ReadRequest: Send + Sync {
-    fn request(&self, bytes: &[u8]) -> Request;
+/// Knows the protocol of a [`RequestSeries`].
+pub(in crate::hold) trait SeriesParser: Send + Sync {
+    fn request(&self, bytes: &[u8]) -> JobRequest;
 
     /// Tells the parts of a write.
-    fn parts(&self, bytes: &[u8], tell: &mut dyn FnMut(Part<'_>));
+    fn parts(&self, bytes: &[u8], on_part: &mut dyn FnMut(WritePart<'_>));
 }
 
 /// Some requests of a series.
-pub(super) struct Unread {
-    series: Arc<Series>,
+pub(super) struct UnparsedRequests {
+    series: Arc<RequestSeries>,
     indexes: Range<usize>,
     pub(super) at: Moment,
 }
 
 /// The latest requests of one way that have succeeded without being read, the oldest first.
 #[derive(Default)]
-pub(super) struct Succeeded {
-    all: VecDeque<Success>,
+pub(super) struct UnparsedSuccesses {
+    all: VecDeque<UnparsedSuccess>,
     count: usize,
 }
 
-pub(super) struct Success {
-    pub(super) requests: Unread,
+pub(super) struct UnparsedSuccess {
+    pub(super) requests: UnparsedRequests,
     pub(super) gate: usize,
-    pub(super) command: CommandLine,
+    pub(super) command: CommandLineHash,
 }
 
-impl Unread {
-    pub(super) fn new(series: Series, at: Moment) -> Unread {
-        Unread {
+impl UnparsedRequests {
+    pub(super) fn new(series: RequestSeries, at: Moment) -> UnparsedRequests {
+        UnparsedRequests {
             indexes: 0..series.ends.len(),
             series: Arc::new(series),
             at,
@@ -67,36 +67,36 @@ impl Unread {
     }
 
     /// Takes at most `count` requests from the front.
-    pub(super) fn take(&mut self, count: usize) -> Unread {
+    pub(super) fn take(&mut self, count: usize) -> UnparsedRequests {
         let start = self.indexes.start;
         self.indexes.start += count.min(self.len());
-        Unread {
+        UnparsedRequests {
             series: Arc::clone(&self.series),
             indexes: start..self.indexes.start,
             at: self.at,
         }
     }
 
-    /// Each request, and its bytes for [`Unread::parts`].
-    pub(super) fn read(&self) -> impl Iterator<Item = (Sent, &[u8])> {
-        let Series { bytes, ends, reader } = &*self.series;
+    /// Each request, and its bytes for [`UnparsedRequests::parts`].
+    pub(super) fn read(&self) -> impl Iterator<Item = (SentRequest, &[u8])> {
+        let RequestSeries { bytes, ends, reader } = &*self.series;
         self.indexes.clone().map(|index| {
             let start = index.checked_sub(1).map_or(0, |before| ends[before]);
             let bytes = &bytes[start as usize..ends[index] as usize];
             let request = reader.request(bytes);
-            (Sent { request, at: self.at }, bytes)
+            (SentRequest { request, at: self.at }, bytes)
         })
     }
 
     /// Only for a write.
-    pub(super) fn parts(&self, bytes: &[u8], tell: &mut dyn FnMut(Part<'_>)) {
-        self.series.reader.parts(bytes, tell);
+    pub(super) fn parts(&self, bytes: &[u8], on_part: &mut dyn FnMut(WritePart<'_>)) {
+        self.series.reader.parts(bytes, on_part);
     }
 }
 
-impl Succeeded {
+impl UnparsedSuccesses {
     /// The evidence remembers no more successes than these either.
-    pub(super) fn push(&mut self, success: Success) {
+    pub(super) fn push(&mut self, success: UnparsedSuccess) {
         while let Some(oldest) = self
             .all
             .pop_front_if(|oldest| self.count - oldest.requests.len() >= RECENT_MAX)
@@ -112,24 +112,24 @@ impl Succeeded {
     }
 
     /// Reads them all, because a request has failed.
-    pub(super) fn tell(&mut self, contacts: &mut [Contact], mut evidence: Option<&mut Evidence>) {
+    pub(super) fn replay(&mut self, gates: &mut [GateTracker], mut evidence: Option<&mut StrictEvidence>) {
         for success in std::mem::take(self).all {
-            success.tell(&mut contacts[success.gate], evidence.as_deref_mut());
+            success.replay(&mut gates[success.gate], evidence.as_deref_mut());
         }
     }
 }
 
-impl Success {
-    pub(super) fn tell(&self, contact: &mut Contact, mut evidence: Option<&mut Evidence>) {
+impl UnparsedSuccess {
+    pub(super) fn replay(&self, gate: &mut GateTracker, mut evidence: Option<&mut StrictEvidence>) {
         for (sent, bytes) in self.requests.read() {
-            contact.note_answer(&sent);
+            gate.record_response(&sent);
             let Some(evidence) = &mut evidence else { continue };
-            let Some(write) = Transaction::default().write_of(&sent) else {
+            let Some(write) = TransactionTracker::default().write_of(&sent) else {
                 continue;
             };
-            evidence.note_written(write);
+            evidence.record_written(write);
             if let Some(repetitions) = &mut evidence.repetitions {
-                let parts = |tell: &mut dyn FnMut(Part<'_>)| self.requests.parts(bytes, tell);
+                let parts = |on_part: &mut dyn FnMut(WritePart<'_>)| self.requests.parts(bytes, on_part);
                 record_arrived(&sent, parts, self.command, repetitions);
             }
         }

@@ -1,24 +1,24 @@
-//! Follows each write of one connection until it has arrived, has failed or was given up, and tells the [`Repetitions`].
+//! Follows each write of one connection until it has arrived, has failed or was given up, and tells the [`RepetitionTracker`].
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use super::content::Part;
-use super::event::Outcome;
-use super::failure::Failure;
-use super::repetitions::{Attempt, CommandLine, KEPT_MAX, Repetitions};
-use super::request::{Effect, Fingerprint, Request, Sent, Target};
+use super::content::WritePart;
+use super::event::RequestOutcome;
+use super::failure::RequestFailure;
+use super::repetitions::{CommandLineHash, KEPT_MAX, RepetitionTracker, WriteAttempt};
+use super::request::{JobRequest, JobRequestTarget, RequestEffect, SentRequest, WriteFingerprint};
 use crate::base::Moment;
 use crate::report::RefusalKind;
 
 #[derive(Default)]
-pub(super) struct Writes {
+pub(super) struct WriteTracker {
     /// The writes that wait for their answer or their commit, each with the number of its request. The oldest is first.
-    unsettled: VecDeque<(u64, Attempt)>,
+    unsettled: VecDeque<(u64, WriteAttempt)>,
     /// The newest write, while more of its data may come.
-    open: Option<OpenWrite>,
+    open: Option<StreamingWrite>,
     /// The writes that a request without an answer prepares, and doesn't run. Each counts as the start of a write.
-    prepared: VecDeque<(u64, Attempt)>,
+    prepared: VecDeque<(u64, WriteAttempt)>,
     /// The number of the newest request. The first one has 1.
     sent: u64,
     /// The number of the latest request that has ended.
@@ -31,9 +31,9 @@ pub(super) struct Writes {
     is_cut: bool,
 }
 
-struct OpenWrite {
+struct StreamingWrite {
     request: u64,
-    attempt: Attempt,
+    attempt: WriteAttempt,
     /// Set if its request has ended already.
     result: Option<WriteResult>,
 }
@@ -44,40 +44,45 @@ enum WriteResult {
     /// By the job or the store. It is not missing, and repeats nothing.
     GivenUp,
     /// With the time after which its repetition can be sent.
-    Lost(Failure, Moment),
+    Lost(RequestFailure, Moment),
 }
 
-/// What [`Writes`] needs of its connection at an event.
-pub(super) struct Client<'c> {
-    pub(super) repetitions: &'c mut Repetitions,
-    pub(super) command: CommandLine,
-    pub(super) database: Option<&'c Target>,
+/// What [`WriteTracker`] needs of its connection at an event.
+pub(super) struct WriteContext<'c> {
+    pub(super) repetitions: &'c mut RepetitionTracker,
+    pub(super) command: CommandLineHash,
+    pub(super) database: Option<&'c JobRequestTarget>,
     pub(super) has_left: bool,
     /// Why a request has failed, if one has since the last commit.
-    pub(super) last_failure: Option<&'c Failure>,
+    pub(super) last_failure: Option<&'c RequestFailure>,
     pub(super) now: Moment,
 }
 
-impl Writes {
-    pub(super) fn note_request(&mut self, client: &mut Client<'_>) {
-        self.end_data(client);
+impl WriteTracker {
+    pub(super) fn record_request(&mut self, context: &mut WriteContext<'_>) {
+        self.end_data(context);
         self.sent += 1;
     }
 
     /// `request` is the newest one, unless that has ended.
-    pub(super) fn note_part(&mut self, part: Part<'_>, request: Option<&Request>, client: &mut Client<'_>) {
+    pub(super) fn record_part(
+        &mut self,
+        part: WritePart<'_>,
+        request: Option<&JobRequest>,
+        context: &mut WriteContext<'_>,
+    ) {
         match (part, &mut self.open) {
-            (Part::Head(head), _) => self.begin(head, request, client),
-            (Part::Prepared(head), _) if self.prepared.len() < KEPT_MAX => {
-                let attempt = self.attempt(head, request, client);
+            (WritePart::Head(head), _) => self.begin(head, request, context),
+            (WritePart::Prepared(head), _) if self.prepared.len() < KEPT_MAX => {
+                let attempt = self.attempt(head, request, context);
                 self.prepared.push_back((self.sent, attempt));
             }
-            (Part::Data(data), Some(open)) => open.attempt.content.add(data),
-            (Part::End, Some(open)) => {
+            (WritePart::Data(data), Some(open)) => open.attempt.content.add(data),
+            (WritePart::End, Some(open)) => {
                 open.attempt.is_whole = true;
-                self.end_data(client);
+                self.end_data(context);
             }
-            (Part::Data(_) | Part::End, None) | (Part::Prepared(_), _) => {}
+            (WritePart::Data(_) | WritePart::End, None) | (WritePart::Prepared(_), _) => {}
         }
     }
 
@@ -88,115 +93,140 @@ impl Writes {
             .is_some_and(|open| open.request == self.ended + 1)
     }
 
-    /// The oldest request has ended. If it has failed, `client` has its failure.
-    pub(super) fn finish(&mut self, sent: &Sent, outcome: &Outcome, client: &mut Client<'_>) {
+    /// The oldest request has ended. If it has failed, `context` has its failure.
+    pub(super) fn finish(
+        &mut self,
+        sent: &SentRequest,
+        outcome: &RequestOutcome,
+        context: &mut WriteContext<'_>,
+    ) {
         self.ended += 1;
         let own = self.ended..self.ended + 1;
         match outcome {
-            Outcome::Done => self.settle(0..own.end, &WriteResult::Arrived, client),
-            Outcome::Uncommitted => client.record_all(&mut self.prepared, &own, &WriteResult::Arrived),
-            Outcome::Declined => self.settle(own, &WriteResult::Arrived, client),
-            Outcome::Unavailable => self.settle(own, &WriteResult::GivenUp, client),
-            Outcome::NoSession => return self.settle(own, &WriteResult::GivenUp, client),
-            Outcome::Intercepted(_) | Outcome::WrongLogin(_) | Outcome::Refused(_) | Outcome::Failed(_) => {
-                return self.abort(client);
+            RequestOutcome::Done => self.settle(0..own.end, &WriteResult::Arrived, context),
+            RequestOutcome::Uncommitted => {
+                context.record_all(&mut self.prepared, &own, &WriteResult::Arrived)
+            }
+            RequestOutcome::Declined => self.settle(own, &WriteResult::Arrived, context),
+            RequestOutcome::Unavailable => self.settle(own, &WriteResult::GivenUp, context),
+            RequestOutcome::NoSession => return self.settle(own, &WriteResult::GivenUp, context),
+            RequestOutcome::Intercepted(_)
+            | RequestOutcome::WrongLogin(_)
+            | RequestOutcome::Refused(_)
+            | RequestOutcome::Failed(_) => {
+                return self.abort(context);
             }
         }
         // In Redis and HTTP, a session may have no login.
         let is_first = !std::mem::replace(&mut self.has_session, true);
-        if is_first || sent.request.effect == Effect::Prelude {
-            client
+        if is_first || sent.request.effect == RequestEffect::SetupRequest {
+            context
                 .repetitions
-                .note_prelude(client.command, client.database, sent.at);
+                .record_setup_request(context.command, context.database, sent.at);
         }
     }
 
     /// The oldest request is no write after all.
-    pub(super) fn give_up_oldest(&mut self, client: &mut Client<'_>) {
-        self.settle(self.ended + 1..self.ended + 2, &WriteResult::GivenUp, client);
+    pub(super) fn give_up_oldest(&mut self, context: &mut WriteContext<'_>) {
+        self.settle(self.ended + 1..self.ended + 2, &WriteResult::GivenUp, context);
     }
 
     /// The open transaction can't commit. Its writes are missing if a request has failed.
-    pub(super) fn abort(&mut self, client: &mut Client<'_>) {
-        let Some(failure) = client.last_failure else {
-            return self.roll_back(client);
+    pub(super) fn abort(&mut self, context: &mut WriteContext<'_>) {
+        let Some(failure) = context.last_failure else {
+            return self.roll_back(context);
         };
         // A client that has not waited for the refusal may have begun its next try. Behind unread data, `hold` can't see
         // whether it has left.
-        let has_waited = !client.has_left && failure.kind != RefusalKind::InDoubt && self.open.is_none();
-        let since = self.last_write_at.filter(|_| !has_waited).unwrap_or(client.now);
+        let has_waited = !context.has_left && failure.kind != RefusalKind::InDoubt && self.open.is_none();
+        let since = self.last_write_at.filter(|_| !has_waited).unwrap_or(context.now);
         self.settle(
             0..self.ended + 1,
             &WriteResult::Lost(failure.clone(), since),
-            client,
+            context,
         );
     }
 
-    pub(super) fn roll_back(&mut self, client: &mut Client<'_>) {
-        self.settle(0..self.ended + 1, &WriteResult::GivenUp, client);
+    pub(super) fn roll_back(&mut self, context: &mut WriteContext<'_>) {
+        self.settle(0..self.ended + 1, &WriteResult::GivenUp, context);
     }
 
     /// No more answers come, and these requests have none.
-    pub(super) fn lose(&mut self, unanswered: &[Sent], client: &mut Client<'_>) {
+    pub(super) fn lose(&mut self, unanswered: &[SentRequest], context: &mut WriteContext<'_>) {
         for sent in unanswered {
             self.ended += 1;
             // An idle worker always has one. It is all that could repeat a failed pop.
-            if let Effect::Pop(_) = sent.request.effect {
-                self.settle(self.ended..self.ended + 1, &WriteResult::Arrived, client);
+            if let RequestEffect::Pop(_) = sent.request.effect {
+                self.settle(self.ended..self.ended + 1, &WriteResult::Arrived, context);
             }
         }
-        self.is_cut |= !client.has_left;
+        self.is_cut |= !context.has_left;
         if !self.is_cut && unanswered.is_empty() {
-            return self.roll_back(client);
+            return self.roll_back(context);
         }
-        let failure = client.last_failure.cloned().unwrap_or_else(Failure::broken);
-        let since = self.last_write_at.unwrap_or(client.now);
-        self.settle(0..self.ended + 1, &WriteResult::Lost(failure, since), client);
+        let failure = context
+            .last_failure
+            .cloned()
+            .unwrap_or_else(RequestFailure::broken);
+        let since = self.last_write_at.unwrap_or(context.now);
+        self.settle(0..self.ended + 1, &WriteResult::Lost(failure, since), context);
     }
 
     /// No more of the newest write comes.
-    pub(super) fn end_data(&mut self, client: &mut Client<'_>) {
+    pub(super) fn end_data(&mut self, context: &mut WriteContext<'_>) {
         let Some(open) = self.open.take() else { return };
         match open.result {
-            Some(result) => client.record(open.attempt, result),
+            Some(result) => context.record(open.attempt, result),
             None if self.unsettled.len() < KEPT_MAX => self.unsettled.push_back((open.request, open.attempt)),
             None => self.forgotten = Some(open.request),
         }
     }
 
-    fn begin(&mut self, head: Fingerprint, request: Option<&Request>, client: &mut Client<'_>) {
-        self.end_data(client);
-        let attempt = self.attempt(head, request, client);
+    fn begin(
+        &mut self,
+        head: WriteFingerprint,
+        request: Option<&JobRequest>,
+        context: &mut WriteContext<'_>,
+    ) {
+        self.end_data(context);
+        let attempt = self.attempt(head, request, context);
         // The write stands for its preparation.
         self.prepared
             .pop_back_if(|(_, prepared)| prepared.content.head == attempt.content.head);
-        self.open = Some(OpenWrite {
+        self.open = Some(StreamingWrite {
             request: self.sent,
             attempt,
             result: None,
         });
     }
 
-    fn attempt(&mut self, head: Fingerprint, request: Option<&Request>, client: &Client<'_>) -> Attempt {
-        self.last_write_at = Some(client.now);
-        let creation = request.filter(|request| matches!(request.effect, Effect::NewFolder(_)));
-        Attempt {
+    fn attempt(
+        &mut self,
+        head: WriteFingerprint,
+        request: Option<&JobRequest>,
+        context: &WriteContext<'_>,
+    ) -> WriteAttempt {
+        self.last_write_at = Some(context.now);
+        let creation = request.filter(|request| matches!(request.effect, RequestEffect::NewFolder(_)));
+        WriteAttempt {
             what: request.map_or("a statement", |request| &request.what).to_owned(),
-            content: client.repetitions.begin(Fingerprint::of((head, client.database))),
+            content: context
+                .repetitions
+                .begin(WriteFingerprint::of((head, context.database))),
             is_whole: false,
             new_folder: creation.and_then(|request| Some(request.target.as_ref()?.name.clone())),
-            sent_at: client.now,
+            sent_at: context.now,
         }
     }
 
     /// Gives a result to the writes of these requests that have none yet.
-    fn settle(&mut self, requests: Range<u64>, result: &WriteResult, client: &mut Client<'_>) {
-        client.record_all(&mut self.unsettled, &requests, result);
-        client.record_all(&mut self.prepared, &requests, result);
+    fn settle(&mut self, requests: Range<u64>, result: &WriteResult, context: &mut WriteContext<'_>) {
+        context.record_all(&mut self.unsettled, &requests, result);
+        context.record_all(&mut self.prepared, &requests, result);
         if let Some(open) = self.open.as_mut().filter(|open| requests.contains(&open.request)) {
             open.result.get_or_insert_with(|| result.clone());
         }
-        client.repetitions.has_overflowed |=
+        context.repetitions.has_overflowed |=
             self.forgotten.is_some() && matches!(result, WriteResult::Lost(..));
         self.forgotten
             .take_if(|latest| requests.start == 0 && *latest < requests.end);
@@ -205,13 +235,13 @@ impl Writes {
 
 /// For a write that has reached the store outside a transaction. `parts` tells its parts.
 pub(super) fn record_arrived(
-    sent: &Sent,
-    parts: impl FnOnce(&mut dyn FnMut(Part<'_>)),
-    command: CommandLine,
-    repetitions: &mut Repetitions,
+    sent: &SentRequest,
+    parts: impl FnOnce(&mut dyn FnMut(WritePart<'_>)),
+    command: CommandLineHash,
+    repetitions: &mut RepetitionTracker,
 ) {
-    let mut writes = Writes::default();
-    let mut client = Client {
+    let mut writes = WriteTracker::default();
+    let mut context = WriteContext {
         repetitions,
         command,
         database: None,
@@ -219,15 +249,15 @@ pub(super) fn record_arrived(
         last_failure: None,
         now: sent.at,
     };
-    parts(&mut |part| writes.note_part(part, Some(&sent.request), &mut client));
-    writes.settle(0..1, &WriteResult::Arrived, &mut client);
+    parts(&mut |part| writes.record_part(part, Some(&sent.request), &mut context));
+    writes.settle(0..1, &WriteResult::Arrived, &mut context);
 }
 
-impl Client<'_> {
+impl WriteContext<'_> {
     /// Takes the writes of these requests from the queue.
     fn record_all(
         &mut self,
-        queue: &mut VecDeque<(u64, Attempt)>,
+        queue: &mut VecDeque<(u64, WriteAttempt)>,
         requests: &Range<u64>,
         result: &WriteResult,
     ) {
@@ -238,13 +268,13 @@ impl Client<'_> {
         }
     }
 
-    fn record(&mut self, attempt: Attempt, result: WriteResult) {
+    fn record(&mut self, attempt: WriteAttempt, result: WriteResult) {
         match result {
-            WriteResult::Arrived => self.repetitions.note_arrived(attempt, self.command),
+            WriteResult::Arrived => self.repetitions.record_arrived(attempt, self.command),
             WriteResult::GivenUp => {}
             WriteResult::Lost(failure, since) => {
                 self.repetitions
-                    .note_lost(attempt, self.command, (failure, since), self.now);
+                    .record_lost(attempt, self.command, (failure, since), self.now);
             }
         }
     }

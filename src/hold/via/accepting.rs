@@ -9,7 +9,7 @@ use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::sleep;
 
-use super::Port;
+use super::LocalPort;
 use crate::hold::verdict::PortEvent;
 
 pub(super) fn listen() -> io::Result<TcpListener> {
@@ -19,7 +19,7 @@ pub(super) fn listen() -> io::Result<TcpListener> {
     socket.listen(1024)
 }
 
-pub(super) async fn accept(listener: TcpListener, port: Arc<Port>) {
+pub(super) async fn accept(listener: TcpListener, port: Arc<LocalPort>) {
     let mut finishing = port.nodes.finishing.clone();
     let too_late = async {
         let _has_ended = finishing.wait_for(|finishing| *finishing).await.is_ok();
@@ -33,7 +33,7 @@ pub(super) async fn accept(listener: TcpListener, port: Arc<Port>) {
 }
 
 /// Returns when the command has ended and no connection is queued.
-async fn accept_all(listener: &TcpListener, port: &Arc<Port>) {
+async fn accept_all(listener: &TcpListener, port: &Arc<LocalPort>) {
     let mut finishing = port.nodes.finishing.clone();
     loop {
         let accepted = tokio::select! {
@@ -72,14 +72,14 @@ mod tests {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     use tokio::time::{sleep, timeout};
 
-    use crate::hold::term::Term;
-    use crate::hold::via::{Ports, Via};
+    use crate::hold::term::HolderTerm;
+    use crate::hold::via::{LocalPorts, ViaSpec};
 
     /// A port whose command has sent two writes, and has left before either was accepted.
-    fn with_two_queued_writes() -> Ports {
-        let via = Via::read("V=http://127.0.0.1:1").unwrap();
-        let term = Arc::new(Term::awaited("job".as_ref()));
-        let ports = Ports::open(
+    fn with_two_queued_writes() -> LocalPorts {
+        let via = ViaSpec::read("V=http://127.0.0.1:1").unwrap();
+        let term = Arc::new(HolderTerm::awaited("job".as_ref()));
+        let ports = LocalPorts::open(
             &[via],
             Vec::new(),
             &term,
@@ -94,11 +94,11 @@ mod tests {
         ports
     }
 
-    fn refusal(ports: &Ports) -> String {
+    fn refusal(ports: &LocalPorts) -> String {
         ports.review().verdict().objection(false).unwrap().to_string()
     }
 
-    fn assert_both_were_noticed(ports: &Ports) {
+    fn assert_both_were_noticed(ports: &LocalPorts) {
         let refusal = refusal(ports);
         assert!(
             refusal.contains("PUT /a") && refusal.contains("1 more"),

@@ -11,23 +11,23 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::runtime::Handle;
 
-use super::handshake::{Handshake, IGNORED_TTL};
-use super::{Caught, Port, Purpose, peer, tcp_node};
-use crate::endpoint::Protocol;
+use super::handshake::{DelayedHandshake, IGNORED_TTL};
+use super::{CaughtAddress, LocalPort, PortPurpose, peer, tcp_node};
+use crate::endpoint::UrlProtocol;
 use crate::hold::verdict::PortEvent;
 
 /// Opens ports from another thread than that of the runtime.
 pub(in crate::hold) struct CaughtPorts {
     /// For each `--catch`, the port that the others are copies of. It doesn't listen.
-    patterns: Vec<Arc<Port>>,
-    open: HashMap<(usize, SocketAddr), Arc<Port>>,
+    templates: Vec<Arc<LocalPort>>,
+    open: HashMap<(usize, SocketAddr), Arc<LocalPort>>,
     runtime: Handle,
 }
 
 impl CaughtPorts {
-    pub(super) fn new(patterns: Vec<Arc<Port>>) -> CaughtPorts {
+    pub(super) fn new(templates: Vec<Arc<LocalPort>>) -> CaughtPorts {
         CaughtPorts {
-            patterns,
+            templates,
             open: HashMap::new(),
             runtime: Handle::current(),
         }
@@ -36,13 +36,13 @@ impl CaughtPorts {
     /// Whether this is a local port of `--via` or `--catch`. The system may have given it the number of a caught port.
     pub(in crate::hold) fn is_own(&self, address: SocketAddr) -> bool {
         let number = address.port();
-        let is_of_via = self.patterns.iter().any(|pattern| pattern.nodes.has(number));
+        let is_of_via = self.templates.iter().any(|template| template.nodes.has(number));
         let is_of_catch = self.open.values().any(|port| port.id.number == number);
         address.ip() == Ipv4Addr::LOCALHOST && (is_of_via || is_of_catch)
     }
 
     /// Connects a socket of the job, which must not block, to the port for this address.
-    pub(in crate::hold) fn connect(&mut self, socket: &Arc<Socket>, caught: Caught) -> io::Result<()> {
+    pub(in crate::hold) fn connect(&mut self, socket: &Arc<Socket>, caught: CaughtAddress) -> io::Result<()> {
         let port = self.port(caught)?;
         let mut ip = IpAddr::from(Ipv4Addr::LOCALHOST);
         if socket.domain()? == Domain::IPV6 {
@@ -50,7 +50,7 @@ impl CaughtPorts {
             ip = Ipv4Addr::LOCALHOST.to_ipv6_mapped().into();
         }
         let ttl = socket.ttl_v4()?;
-        let waits_for_node = port.gate.protocol == Protocol::Tcp;
+        let waits_for_node = port.gate.protocol == UrlProtocol::Tcp;
         if waits_for_node {
             socket.set_ttl_v4(IGNORED_TTL)?;
         }
@@ -69,7 +69,7 @@ impl CaughtPorts {
         if waits_for_node {
             let socket = Some(Arc::clone(socket));
             let _inside = self.runtime.enter();
-            let handshake = Handshake { socket, peer, ttl };
+            let handshake = DelayedHandshake { socket, peer, ttl };
             let serving = tcp_node::serve_if_reached(handshake, Arc::clone(&port), caught);
             port.nodes.unless_ended(|| port.spawn(peer, Box::pin(serving)));
         }
@@ -99,7 +99,7 @@ impl CaughtPorts {
     }
 
     /// Calls `then` when the socket has connected or failed, and says whether it has connected.
-    pub(in crate::hold) fn when_decided(
+    pub(in crate::hold) fn on_connect_result(
         &self,
         socket: Arc<Socket>,
         then: impl FnOnce(bool) + Send + 'static,
@@ -117,11 +117,11 @@ impl CaughtPorts {
         self.runtime.spawn(deciding);
     }
 
-    fn port(&mut self, caught: Caught) -> io::Result<Arc<Port>> {
-        let pattern = &self.patterns[caught.catch];
+    fn port(&mut self, caught: CaughtAddress) -> io::Result<Arc<LocalPort>> {
+        let template = &self.templates[caught.catch];
         let key = (caught.catch, caught.destination.address);
         // Another process may have got the number of a port that was closed.
-        if pattern.nodes.have_ended() {
+        if template.nodes.have_ended() {
             return Err(io::Error::from_raw_os_error(libc::ECONNREFUSED));
         }
         if let Some(port) = self.open.get(&key) {
@@ -133,8 +133,8 @@ impl CaughtPorts {
             )));
         }
         let _inside = self.runtime.enter();
-        let port = pattern.open_copy(pattern.gate.clone(), Purpose::Caught(caught))?;
-        pattern.report(PortEvent::Used);
+        let port = template.open_copy(template.gate.clone(), PortPurpose::Caught(caught))?;
+        template.report(PortEvent::Used);
         self.open.insert(key, Arc::clone(&port));
         Ok(port)
     }

@@ -14,7 +14,7 @@ use tokio::task::spawn_blocking;
 use super::peer;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Driver {
+pub(super) enum TlsOnlyDriver {
     /// Go's lib/pq.
     LibPq,
     /// `mariadb`, `mariadb-dump` and the other client programs of MariaDB 11.4 or newer.
@@ -24,7 +24,7 @@ pub(super) enum Driver {
 /// A file's device and inode, and the time of its last change.
 type FileVersion = (u64, u64, i64);
 
-impl Driver {
+impl TlsOnlyDriver {
     /// False also if the process is unknown, or hides its files.
     pub(super) async fn is_in(self, process: Option<i32>) -> bool {
         let Some(process) = process else {
@@ -39,14 +39,16 @@ impl Driver {
 
     fn possible_files(self, process: i32) -> Vec<File> {
         match self {
-            Driver::LibPq => Vec::from_iter(peer::program(process)),
+            TlsOnlyDriver::LibPq => Vec::from_iter(peer::program(process)),
             // Under an emulator or a loader, the process's own program is that one.
-            Driver::MariadbProgram => peer::mapped_code(process, &["maria", "mysql"]).unwrap_or_default(),
+            TlsOnlyDriver::MariadbProgram => {
+                peer::mapped_code(process, &["maria", "mysql"]).unwrap_or_default()
+            }
         }
     }
 
     fn is_in_file(self, file: &File) -> io::Result<bool> {
-        static KNOWN: Mutex<BTreeMap<(Driver, FileVersion), bool>> = Mutex::new(BTreeMap::new());
+        static KNOWN: Mutex<BTreeMap<(TlsOnlyDriver, FileVersion), bool>> = Mutex::new(BTreeMap::new());
         let about = file.metadata()?;
         let key = (self, (about.dev(), about.ino(), about.ctime_nsec()));
         let mut known = KNOWN.lock();
@@ -62,9 +64,9 @@ impl Driver {
     fn text(self) -> String {
         let text = match self {
             // The error that it gives without TLS.
-            Driver::LibPq => "pq:_SSL_is_not_enabled_on_the_server",
+            TlsOnlyDriver::LibPq => "pq:_SSL_is_not_enabled_on_the_server",
             // The help for --ssl-fp, which is as old as their demand for TLS.
-            Driver::MariadbProgram => "Server_certificate_fingerprint",
+            TlsOnlyDriver::MariadbProgram => "Server_certificate_fingerprint",
         };
         text.replace('_', " ")
     }

@@ -9,43 +9,43 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use super::opening::Link;
-use super::session::Session;
-use super::{NO_TLS, Port, peer};
-use crate::hold::verdict::{Failure, Outcome};
+use super::opening::RelaySocket;
+use super::session::RelaySession;
+use super::{LocalPort, NO_TLS, peer};
+use crate::hold::verdict::{RequestFailure, RequestOutcome};
 use crate::report::RefusalKind;
 
 /// The connections of one port that have asked for TLS, and whose clients may still come again.
 #[derive(Default)]
-pub(super) struct Fallbacks {
-    awaited: Mutex<Vec<(Client, oneshot::Sender<()>)>>,
+pub(super) struct TlsFallbacks {
+    awaited: Mutex<Vec<(ClientProcess, oneshot::Sender<()>)>>,
     /// The latest clients that have come again. A pool of theirs may close between its two tries.
-    known: Mutex<VecDeque<Client>>,
+    known: Mutex<VecDeque<ClientProcess>>,
 }
 
 /// A connection that has asked for TLS. Drop this if the connection goes on.
-pub(super) struct TlsTry<'p> {
-    port: &'p Port,
-    client: Client,
+pub(super) struct TlsAttempt<'p> {
+    port: &'p LocalPort,
+    client: ClientProcess,
     peer: Option<SocketAddr>,
     has_come_again: oneshot::Receiver<()>,
 }
 
 /// The process. All clients whose process `hold` can't find count as one.
-type Client = Option<i32>;
+type ClientProcess = Option<i32>;
 
-impl<'p> TlsTry<'p> {
+impl<'p> TlsAttempt<'p> {
     /// Call this before the client gets an answer.
-    pub(super) async fn begin(link: &Link, port: &'p Port) -> TlsTry<'p> {
-        let client = peer::process_of(link, port).await;
-        let (tell, has_come_again) = oneshot::channel();
+    pub(super) async fn begin(socket: &RelaySocket, port: &'p LocalPort) -> TlsAttempt<'p> {
+        let client = peer::process_of(socket, port).await;
+        let (sender, has_come_again) = oneshot::channel();
         let mut awaited = port.fallbacks.awaited.lock();
-        awaited.retain(|(_, tell)| !tell.is_closed());
-        awaited.push((client, tell));
-        TlsTry {
+        awaited.retain(|(_, sender)| !sender.is_closed());
+        awaited.push((client, sender));
+        TlsAttempt {
             port,
             client,
-            peer: link.stream.peer_address(),
+            peer: socket.stream.peer_address(),
             has_come_again,
         }
     }
@@ -73,26 +73,26 @@ impl<'p> TlsTry<'p> {
 
     /// The client has left before its first request, which the session expects. Unless the client comes again, that
     /// request has failed, and the user learns what `hold` has `seen`.
-    pub(super) async fn end<N>(self, seen: &str, session: &Session<'_, N>) {
+    pub(super) async fn end<N>(self, seen: &str, session: &RelaySession<'_, N>) {
         if self.falls_back().await {
-            session.finish(Outcome::NoSession);
+            session.finish(RequestOutcome::NoSession);
             return session.close(None);
         }
         session.port.warn_of_tls(seen);
-        session.fail_all(&Failure::new(RefusalKind::Temporary, NO_TLS));
+        session.fail_all(&RequestFailure::new(RefusalKind::Temporary, NO_TLS));
     }
 }
 
 /// A client has begun a connection, and has not asked for TLS.
-pub(super) async fn note_plain(link: &Link, port: &Port) {
-    let Fallbacks { awaited, known } = &port.fallbacks;
-    if awaited.lock().iter().all(|(_, tell)| tell.is_closed()) {
+pub(super) async fn record_plaintext_client(socket: &RelaySocket, port: &LocalPort) {
+    let TlsFallbacks { awaited, known } = &port.fallbacks;
+    if awaited.lock().iter().all(|(_, sender)| sender.is_closed()) {
         return;
     }
-    let client = peer::process_of(link, port).await;
+    let client = peer::process_of(socket, port).await;
     let mut known = known.lock();
-    for (_, tell) in awaited.lock().extract_if(.., |(other, _)| *other == client) {
-        if tell.send(()).is_ok() && !known.contains(&client) {
+    for (_, sender) in awaited.lock().extract_if(.., |(other, _)| *other == client) {
+        if sender.send(()).is_ok() && !known.contains(&client) {
             known.push_front(client);
             known.truncate(KNOWN_MAX);
         }

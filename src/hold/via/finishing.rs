@@ -29,7 +29,7 @@ impl FinishLimit {
     }
 
     /// Extends the limit while this gate reads.
-    pub(super) async fn follow(
+    pub(super) async fn extend_while_reading(
         &self,
         gate: Option<BorrowedFd<'_>>,
         mut finishing: watch::Receiver<bool>,
@@ -37,7 +37,7 @@ impl FinishLimit {
         let _has_ended = finishing.wait_for(|finishing| *finishing).await.is_ok();
         let mut reader = SlowReader::default();
         loop {
-            sleep(LOOK_AGAIN).await;
+            sleep(POLL_INTERVAL).await;
             let info = gate.and_then(|socket| TcpInfo::of(socket).ok());
             // A gate has large buffers, as a client has.
             if reader.client_reads(info, FINISH_MAX) {
@@ -50,4 +50,4 @@ impl FinishLimit {
 
 /// Some gates don't end a connection after its client has.
 const FINISH_MAX: Duration = Duration::from_secs(30);
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
 
 /// A socket of the job that waits for the answer to its SYN. If this is dropped, its `connect` fails.
-pub(super) struct Handshake {
+pub(super) struct DelayedHandshake {
     pub(super) socket: Option<Arc<Socket>>,
     pub(super) peer: SocketAddr,
     /// What the socket had before.
@@ -43,7 +43,7 @@ pub(super) fn prepare(listener: &TcpListener) -> io::Result<()> {
     }
 }
 
-impl Handshake {
+impl DelayedHandshake {
     /// If this fails, the port's listener takes the job's next SYN.
     pub(super) async fn complete(mut self, port: u16) -> io::Result<TcpStream> {
         let peer = self.peer;
@@ -65,7 +65,7 @@ impl Handshake {
     }
 }
 
-impl Drop for Handshake {
+impl Drop for DelayedHandshake {
     fn drop(&mut self) {
         if let Some(socket) = self.release() {
             let _has_failed_already = socket.shutdown(Shutdown::Both);

@@ -2,71 +2,71 @@
 //! among the answers.
 //!
 //! The client knows the store by the local port, and the store knows itself by the gate's name. `names.rs`
-//! translates between the two, in the requests (`head.rs`) and in the answers (`answers.rs`). A signature
+//! translates between the two, in the requests (`head.rs`) and in the answers (`responses.rs`). A signature
 //! forbids that (`signed.rs`).
 
 mod access;
-mod answers;
 mod effect;
 mod fields;
 mod h2;
 mod head;
 mod names;
+mod responses;
 mod signed;
 mod upload;
 
 use tokio::sync::oneshot;
 
-use self::access::Assumption;
-pub(super) use self::access::WritingReads;
-use self::head::Head;
-use self::names::Names;
-pub(super) use self::signed::Signed;
-use self::upload::Upload;
-use super::Port;
-use super::one_way::{BUF_BYTES, Broken, OneWay};
-use super::opening::{Link, connect};
-use super::relay::{Dialect, relay};
-use super::session::Session;
-use crate::hold::presented::Presented;
-use crate::hold::term::Silence;
-use crate::hold::verdict::{Failure, Outcome, Request};
+use self::access::AccessAssumption;
+pub(super) use self::access::KnownWritingReads;
+use self::head::RawHttpHead;
+use self::names::UrlTranslator;
+pub(super) use self::signed::SignedRequests;
+use self::upload::UploadTracker;
+use super::LocalPort;
+use super::direction::{BUF_BYTES, BrokenSide, RelayDirection};
+use super::opening::{RelaySocket, connect};
+use super::relay::{RelayProtocol, relay};
+use super::session::RelaySession;
+use crate::hold::presented::PresentedTokens;
+use crate::hold::term::ElectionTimeoutError;
+use crate::hold::verdict::{JobRequest, RequestFailure, RequestOutcome};
 use crate::report::RefusalKind;
-use crate::wire::http1::{BodyReader, Framing, HeaderStorage, Piece, find_head_end, parse_request};
+use crate::wire::http1::{BodyFraming, BodyPiece, BodyReader, HeaderStorage, find_head_end, parse_request};
 
-struct Http {
-    names: Names,
+struct HttpRelay {
+    names: UrlTranslator,
 }
 
 /// What the reader of an answer has to know about its request.
 #[derive(Default)]
-struct Note {
+struct HttpRequestMeta {
     is_head: bool,
     /// Until the answer has come.
-    assumption: Option<Assumption>,
+    assumption: Option<AccessAssumption>,
     /// A success shows that the path exists.
     needs_path: bool,
     /// The client's name for the store, if that is not the local port: it uses the port as a proxy, or was caught.
     proxied_host: Option<String>,
     /// The request has a signature for the local port, so its `Host` has stayed.
-    signature: Option<signed::Kind>,
+    signature: Option<signed::SignatureLocation>,
     /// Learns whether the connection has changed its protocol.
     upgrade: Option<oneshot::Sender<bool>>,
     /// The request was not sent. The client gets this when the gate has answered all earlier ones.
-    own_answer: Option<Vec<u8>>,
+    own_response: Option<Vec<u8>>,
 }
 
-pub(super) async fn serve(mut client: Link, port: &Port) {
+pub(super) async fn serve(mut client: RelaySocket, port: &LocalPort) {
     match client.peek(4).await {
         Ok(b"PRI ") => return h2::serve(client, port.id.number).await,
         Ok(_) => {}
         Err(_has_left) => return,
     }
-    let session = Session::open(port, client.stream.peer_address());
+    let session = RelaySession::open(port, client.stream.peer_address());
     match connect(port, &client).await {
         Ok(gate) => {
-            let names = Names::new(port, gate.stream.peer_address());
-            relay(&Http { names }, &session, client, gate).await;
+            let names = UrlTranslator::new(port, gate.stream.peer_address());
+            relay(&HttpRelay { names }, &session, client, gate).await;
         }
         Err(why) => {
             if port.is_strict
@@ -77,80 +77,85 @@ pub(super) async fn serve(mut client: Link, port: &Port) {
             } else {
                 session.close(None);
             }
-            let answer = |_, text: &str| own_answer("502 Bad Gateway", "text/plain; charset=utf-8", text);
-            client.refuse(why, port, answer).await;
+            let response = |_, text: &str| own_response("502 Bad Gateway", "text/plain; charset=utf-8", text);
+            client.refuse(why, port, response).await;
         }
     }
 }
 
-async fn expect_unsent(client: &mut Link, session: &Session<'_, Note>) {
+async fn expect_unsent(client: &mut RelaySocket, session: &RelaySession<'_, HttpRequestMeta>) {
     let bytes = client.first_bytes().await.unwrap_or_default();
     let (bytes, body) = bytes.split_at(find_head_end(bytes, 0).unwrap_or(bytes.len()));
-    let head = Head::read(bytes);
-    session.expect(
-        request(&head, Assumption::of(&head, session.port).is_write),
-        Note::default(),
+    let head = RawHttpHead::read(bytes);
+    session.begin_request(
+        request(&head, AccessAssumption::of(&head, session.port).is_write),
+        HttpRequestMeta::default(),
     );
     report_unsent(bytes, body, session);
 }
 
 /// Reports as much of a write as has come.
-fn report_unsent(bytes: &[u8], body: &[u8], session: &Session<'_, Note>) {
-    let head = Head::read(bytes);
-    let framing = parse_request(bytes, &mut HeaderStorage::new()).map_or(Framing::None, |head| head.framing);
-    if let Some(write) = effect::head_of_write(&head, Assumption::of(&head, session.port).is_write) {
-        Upload::begin((&head, framing), write, session).read(body);
+fn report_unsent(bytes: &[u8], body: &[u8], session: &RelaySession<'_, HttpRequestMeta>) {
+    let head = RawHttpHead::read(bytes);
+    let framing =
+        parse_request(bytes, &mut HeaderStorage::new()).map_or(BodyFraming::None, |head| head.framing);
+    if let Some(write) = effect::head_of_write(&head, AccessAssumption::of(&head, session.port).is_write) {
+        UploadTracker::begin((&head, framing), write, session).read(body);
     }
 }
 
-fn request(head: &Head, is_write: bool) -> Request {
+fn request(head: &RawHttpHead, is_write: bool) -> JobRequest {
     let (what, _by_method) = head.describe();
     let target = effect::target(head);
     let effect = effect::effect(head, &target, is_write);
-    Request::new(what, is_write).with(effect, Some(target))
+    JobRequest::new(what, is_write).with(effect, Some(target))
 }
 
 /// The first request of a client that has left, if that is a write.
-pub(super) async fn unread_write(client: &mut Link) -> Option<String> {
+pub(super) async fn unread_write(client: &mut RelaySocket) -> Option<String> {
     let bytes = client.remains().await;
-    let (what, is_write) = Head::read(&bytes[..find_head_end(bytes, 0)?]).describe();
+    let (what, is_write) = RawHttpHead::read(&bytes[..find_head_end(bytes, 0)?]).describe();
     is_write.then_some(what)
 }
 
-impl Dialect for Http {
-    type Note = Note;
+impl RelayProtocol for HttpRelay {
+    type Meta = HttpRequestMeta;
 
-    async fn requests(&self, requests: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
+    async fn relay_requests(
+        &self,
+        requests: &mut RelayDirection,
+        session: &RelaySession<'_, HttpRequestMeta>,
+    ) -> Result<(), BrokenSide> {
         let term = &session.port.term;
         let mut has_token = true;
         while let Some(len) = receive_request(requests, session).await? {
             let bytes: Vec<u8> = requests.received.drain(..len).collect();
             let parsed = parse_request(&bytes, &mut HeaderStorage::new())
                 .map(|head| (head.framing, head.wants_upgrade));
-            let mut head = Head::read(&bytes);
-            let assumption = Assumption::of(&head, session.port);
+            let mut head = RawHttpHead::read(&bytes);
+            let assumption = AccessAssumption::of(&head, session.port);
             let is_write = assumption.is_write;
             let write = session
                 .port
                 .is_strict
                 .then(|| effect::head_of_write(&head, is_write))
                 .flatten();
-            let (request, mut note) = match term.settle().await {
+            let (request, mut meta) = match term.resolve_token().await {
                 Ok(presented) => {
                     has_token = presented.is_some();
                     self.prepare(&mut head, assumption, presented, session.port).await
                 }
-                Err(silence) => (request(&head, is_write), unsettled(&silence)),
+                Err(error) => (request(&head, is_write), meta_for_election_timeout(&error)),
             };
-            if note.own_answer.is_some() {
-                session.expect(request, note);
+            if meta.own_response.is_some() {
+                session.begin_request(request, meta);
                 report_unsent(&bytes, &requests.received, session);
                 return Ok(());
             }
-            let (tell, upgraded) = oneshot::channel();
-            note.upgrade = matches!(parsed, Ok((_, true))).then_some(tell);
-            session.expect(request, note);
-            let framing = parsed.as_ref().map_or(Framing::None, |(framing, _)| *framing);
+            let (sender, upgraded) = oneshot::channel();
+            meta.upgrade = matches!(parsed, Ok((_, true))).then_some(sender);
+            session.begin_request(request, meta);
+            let framing = parsed.as_ref().map_or(BodyFraming::None, |(framing, _)| *framing);
             let is_whole = upload::send((&head, framing), write, requests, session).await?;
             if parsed.is_err() || !is_whole || upgraded.await == Ok(true) {
                 break;
@@ -158,87 +163,91 @@ impl Dialect for Http {
         }
         // The client has ended its side, the gate will refuse the request, or the protocol has changed. No other
         // request can begin after that.
-        requests.settle(term);
+        requests.resolve_token_on_receive(term);
         session.until_outdated(has_token, requests.pass_all()).await
     }
 
-    async fn answers(&self, answers: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
-        let ended = answers::forward(answers, &self.names, session).await;
-        if let Some(Some(answer)) = session.first_note(|note| note.own_answer.take()) {
-            let failure = Failure::new(RefusalKind::Temporary, "hold could not send it");
-            session.finish(Outcome::Failed(failure));
-            answers.send(&answer).await?;
+    async fn relay_responses(
+        &self,
+        responses: &mut RelayDirection,
+        session: &RelaySession<'_, HttpRequestMeta>,
+    ) -> Result<(), BrokenSide> {
+        let ended = responses::forward(responses, &self.names, session).await;
+        if let Some(Some(response)) = session.with_oldest_meta(|meta| meta.own_response.take()) {
+            let failure = RequestFailure::new(RefusalKind::Temporary, "hold could not send it");
+            session.finish(RequestOutcome::Failed(failure));
+            responses.send(&response).await?;
         }
         ended
     }
 }
 
-impl Http {
+impl HttpRelay {
     /// Makes the head that the gate gets.
     async fn prepare(
         &self,
-        head: &mut Head,
-        assumption: Assumption,
-        presented: Option<&Presented>,
-        port: &Port,
-    ) -> (Request, Note) {
+        head: &mut RawHttpHead,
+        assumption: AccessAssumption,
+        presented: Option<&PresentedTokens>,
+        port: &LocalPort,
+    ) -> (JobRequest, HttpRequestMeta) {
         // Before the names are translated, as for a request that can't be sent.
         let mut request = request(head, assumption.is_write);
         let is_for_port = head.field("host").is_some_and(|host| self.names.is_local(host));
         let is_proxied = !is_for_port && (head.is_absolute() || port.is_caught());
-        let mut note = Note {
+        let mut meta = HttpRequestMeta {
             is_head: head.method() == "HEAD",
             assumption: Some(assumption),
             needs_path: !matches!(head.method(), "DELETE" | "OPTIONS"),
             proxied_host: is_proxied.then(|| head.field("host").unwrap_or_default().to_owned()),
             signature: port.signed.kind(head).filter(|_| is_for_port),
-            ..Note::default()
+            ..HttpRequestMeta::default()
         };
         match presented {
             Some(presented) => fields::present(head, presented, port),
             None => fields::withhold(head, port),
         }
-        if note.signature.is_some() {
-            note.own_answer = port.signed.refusal(head, port).await;
+        if meta.signature.is_some() {
+            meta.own_response = port.signed.refusal(head, port).await;
         } else if is_for_port {
-            head.name_gate(&self.names);
+            head.translate_to_gate(&self.names);
             request.target = Some(effect::target(head));
         }
-        (request, note)
+        (request, meta)
     }
 }
 
 /// For a request that is not sent, because nobody knows whether it needs a number.
-fn unsettled(silence: &Silence) -> Note {
-    let text = format!("fencegate hold: {silence}");
-    Note {
-        own_answer: Some(own_answer(
+fn meta_for_election_timeout(error: &ElectionTimeoutError) -> HttpRequestMeta {
+    let text = format!("fencegate hold: {error}");
+    HttpRequestMeta {
+        own_response: Some(own_response(
             "503 Service Unavailable",
             "text/plain; charset=utf-8",
             &text,
         )),
-        ..Note::default()
+        ..HttpRequestMeta::default()
     }
 }
 
 /// As [`receive_head`]. The gate refuses a head that is too long, so that request counts too.
 async fn receive_request(
-    requests: &mut OneWay,
-    session: &Session<'_, Note>,
-) -> Result<Option<usize>, Broken> {
+    requests: &mut RelayDirection,
+    session: &RelaySession<'_, HttpRequestMeta>,
+) -> Result<Option<usize>, BrokenSide> {
     let len = receive_head(requests).await?;
     if len.is_none()
         && requests.received.len() > HEAD_BYTES_MAX
-        && Head::read(&requests.received).describe().1
+        && RawHttpHead::read(&requests.received).describe().1
     {
-        session.expect_unreadable("a request whose head is too long", Note::default());
+        session.begin_unreadable_request("a request whose head is too long", HttpRequestMeta::default());
     }
     Ok(len)
 }
 
 /// Receives a whole head, and returns its length. `None` if the sender has ended its side, or if the head is
 /// too long.
-async fn receive_head(bytes: &mut OneWay) -> Result<Option<usize>, Broken> {
+async fn receive_head(bytes: &mut RelayDirection) -> Result<Option<usize>, BrokenSide> {
     let mut seen = 0;
     loop {
         let head_len = find_head_end(&bytes.received, seen);
@@ -250,13 +259,13 @@ async fn receive_head(bytes: &mut OneWay) -> Result<Option<usize>, Broken> {
 }
 
 /// Forwards a body. False if it is malformed, or if the sender has ended its side before the body's end.
-async fn pass_body(bytes: &mut OneWay, framing: Framing) -> Result<bool, Broken> {
+async fn pass_body(bytes: &mut RelayDirection, framing: BodyFraming) -> Result<bool, BrokenSide> {
     let mut body = BodyReader::new(framing, HEAD_BYTES_MAX);
     while !body.is_done() {
         let (len, needs_more) = match body.next(&bytes.received) {
-            Ok(Piece::Data { skip, len }) => (skip + len, false),
-            Ok(Piece::NeedMore { skip }) => (skip, true),
-            Ok(Piece::End { consumed, .. }) => (consumed, false),
+            Ok(BodyPiece::Data { skip, len }) => (skip + len, false),
+            Ok(BodyPiece::NeedMore { skip }) => (skip, true),
+            Ok(BodyPiece::End { consumed, .. }) => (consumed, false),
             Err(_) => return Ok(false),
         };
         bytes.pass(len).await?;
@@ -268,7 +277,7 @@ async fn pass_body(bytes: &mut OneWay, framing: Framing) -> Result<bool, Broken>
 }
 
 /// An answer of `hold` itself, which ends the connection.
-fn own_answer(status: &str, kind: &str, body: &str) -> Vec<u8> {
+fn own_response(status: &str, kind: &str, body: &str) -> Vec<u8> {
     let len = body.len() + 1;
     format!("HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {len}\r\nConnection: close\r\n\r\n{body}\n").into()
 }

@@ -10,18 +10,18 @@ use rustls::{ServerConfig, ServerConnection};
 use socket2::SockRef;
 use tokio::net::TcpStream;
 
-use super::opening::Link;
-use crate::net::{Session, Stream};
+use super::opening::RelaySocket;
+use crate::net::{NetStream, TlsSession};
 
 /// Makes the handshake with a client that has asked for it.
-pub(super) async fn accept(client: &mut Link) -> io::Result<()> {
+pub(super) async fn accept(client: &mut RelaySocket) -> io::Result<()> {
     static CONFIG: LazyLock<Option<Arc<ServerConfig>>> = LazyLock::new(server_config);
     let config = CONFIG.clone().ok_or(io::ErrorKind::Unsupported)?;
     let tls = ServerConnection::new(config).map_err(io::Error::other)?;
     // A second descriptor, so that the caller still has its client after a failure.
     let socket = client.stream.tcp_socket().ok_or(io::ErrorKind::Unsupported)?;
     let socket = TcpStream::from_std(SockRef::from(socket).try_clone()?.into())?;
-    *client = Link::new(Stream::tls(Session::open(socket, tls.into()).await?));
+    *client = RelaySocket::new(NetStream::tls(TlsSession::open(socket, tls.into()).await?));
     Ok(())
 }
 

@@ -1,8 +1,8 @@
 //! MySQL and MariaDB: adds the token as a connection attribute to the login, and to each `COM_CHANGE_USER`, and
 //! finds the gate's errors among the answers. The gate offers no compression.
 
-mod answers;
 mod commands;
+mod responses;
 mod tls_offer;
 
 use std::io;
@@ -11,32 +11,34 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use self::answers::Answers;
-use self::commands::{Commands, Kind, Note};
+use self::commands::{MysqlCommandKind, MysqlCommandMeta, MysqlCommandTracker};
+use self::responses::MysqlResponseTracker;
 use self::tls_offer::{TlsOffer, checks_after_login};
+use super::direction::{BrokenSide, RelayDirection, START_BYTES};
 use super::login::changes;
 use super::mysql_greeting::{connect, read};
-use super::one_way::{Broken, OneWay, START_BYTES};
-use super::opening::{Link, NotOpened, client_left};
-use super::relay::{Dialect, relay};
-use super::session::Session;
-use super::sql::{self, Prepared};
-use super::{Port, absence, local_tls, waits};
+use super::opening::{RelayOpenError, RelaySocket, client_left};
+use super::relay::{RelayProtocol, relay};
+use super::session::RelaySession;
+use super::sql::{self, PreparedStatementMap};
+use super::{LocalPort, local_tls, outage, waits};
 use crate::base::percent;
-use crate::endpoint::Place;
-use crate::endpoint::tls::Mode;
-use crate::hold::verdict::{Effect, Event, Failure, Outcome, Request, Target};
-use crate::report::{Refusal, RefusalKind};
-use crate::wire::Malformed;
+use crate::endpoint::EndpointHost;
+use crate::endpoint::tls::DatabaseTlsMode;
+use crate::hold::verdict::{
+    ConnectionEvent, JobRequest, JobRequestTarget, RequestEffect, RequestFailure, RequestOutcome,
+};
+use crate::report::{GateRefusal, RefusalKind};
+use crate::wire::MalformedError;
 use crate::wire::mysql::{
-    ASKS_FOR_KEY, ASKS_FOR_PASSWORD, COM_CHANGE_USER, ERR, Greeting, HEADER, LOGIN_MAX, LoginPacket, OK,
+    ASKS_FOR_KEY, ASKS_FOR_PASSWORD, COM_CHANGE_USER, ERR, HEADER, LOGIN_MAX, LoginPacket, MysqlGreeting, OK,
     SWITCH, error, header, packet,
 };
-use crate::wire::report::{FENCING, FENCING_PARAMETER, Fencing, QUESTION_ATTRIBUTE};
+use crate::wire::report::{FENCING, FENCING_PARAMETER, FencingStatus, QUESTION_ATTRIBUTE};
 
 /// The login of one connection.
 #[derive(Default)]
-struct Handshake {
+struct MysqlRelay {
     /// The next sequence number on the client's side.
     sequence: u8,
     login: Option<LoginPacket>,
@@ -46,62 +48,73 @@ struct Handshake {
     /// The client has logged in, but may still refuse the local port's certificate.
     has_open_check: bool,
     has_token: bool,
-    prepared: Mutex<Prepared>,
+    prepared: Mutex<PreparedStatementMap>,
 }
 
-pub(super) async fn serve(mut client: Link, port: &Port) {
-    let mut handshake = Handshake::default();
-    let session = Session::open(port, client.stream.peer_address());
-    session.expect(Request::prelude(LOGIN), Note::new(Kind::Login, &[]));
-    match handshake.open(&mut client, &session).await {
-        Ok(gate) => relay(&handshake, &session, client, gate).await,
+pub(super) async fn serve(mut client: RelaySocket, port: &LocalPort) {
+    let mut mysql = MysqlRelay::default();
+    let session = RelaySession::open(port, client.stream.peer_address());
+    session.begin_request(
+        JobRequest::setup_request(LOGIN),
+        MysqlCommandMeta::new(MysqlCommandKind::Login, &[]),
+    );
+    match mysql.open(&mut client, &session).await {
+        Ok(gate) => relay(&mysql, &session, client, gate).await,
         Err(why) => {
-            match handshake.failure(&why, port) {
-                Some(failure) => _ = session.finish(Outcome::Failed(failure)),
-                None => session.report(Event::ClientEnded),
+            match mysql.failure(&why, port) {
+                Some(failure) => _ = session.finish(RequestOutcome::Failed(failure)),
+                None => session.report(ConnectionEvent::ClientEnded),
             }
             session.close(None);
             client
-                .refuse(why, port, |_, text| error(handshake.sequence, text))
+                .refuse(why, port, |_, text| error(mysql.sequence, text))
                 .await;
         }
     }
 }
 
-impl Dialect for Handshake {
-    type Note = Note;
+impl RelayProtocol for MysqlRelay {
+    type Meta = MysqlCommandMeta;
 
-    async fn requests(&self, commands: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
-        commands.settle(&session.port.term);
+    async fn relay_requests(
+        &self,
+        commands: &mut RelayDirection,
+        session: &RelaySession<'_, MysqlCommandMeta>,
+    ) -> Result<(), BrokenSide> {
+        commands.resolve_token_on_receive(&session.port.term);
         session
             .until_outdated(self.has_token, self.pass_commands(commands, session))
             .await
     }
 
-    async fn answers(&self, packets: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
+    async fn relay_responses(
+        &self,
+        packets: &mut RelayDirection,
+        session: &RelaySession<'_, MysqlCommandMeta>,
+    ) -> Result<(), BrokenSide> {
         let has_eof_packets = self.login.as_ref().is_none_or(LoginPacket::has_eof_packets);
-        pass_answers(
+        pass_responses(
             packets,
-            &mut Answers::new(has_eof_packets),
+            &mut MysqlResponseTracker::new(has_eof_packets),
             &self.prepared,
             session,
         )
         .await?;
-        session.note_end_of_gate();
+        session.report_end_of_gate();
         Ok(())
     }
 }
 
-async fn pass_answers(
-    packets: &mut OneWay,
-    answers: &mut Answers,
-    prepared: &Mutex<Prepared>,
-    session: &Session<'_, Note>,
-) -> Result<(), Broken> {
+async fn pass_responses(
+    packets: &mut RelayDirection,
+    responses: &mut MysqlResponseTracker,
+    prepared: &Mutex<PreparedStatementMap>,
+    session: &RelaySession<'_, MysqlCommandMeta>,
+) -> Result<(), BrokenSide> {
     let len_of = |bytes: &[u8]| Some(HEADER + header(bytes)?.0);
     while let Some(len) = packets
         .pass_until(len_of, START_BYTES, |start| {
-            answers.is_for_hold(start, prepared, session)
+            responses.is_for_hold(start, prepared, session)
         })
         .await?
     {
@@ -119,9 +132,9 @@ async fn pass_answers(
             // A silent port reports nothing, so it needn't wait to see who has refused.
             && (session.port.warnings.is_silent() || is_of_gate(&why, packets, len).await)
         {
-            answers::report_refusal(why, session);
+            responses::report_refusal(why, session);
         } else {
-            answers.follow(&packets.received, prepared, session);
+            responses.follow(&packets.received, prepared, session);
         }
         packets.pass_next(len).await?;
     }
@@ -129,92 +142,104 @@ async fn pass_answers(
 }
 
 /// A `SIGNAL` can make the same error. But only the gate ends the session behind these `len` bytes.
-async fn is_of_gate(refusal: &Refusal, packets: &mut OneWay, len: usize) -> bool {
+async fn is_of_gate(refusal: &GateRefusal, packets: &mut RelayDirection, len: usize) -> bool {
     !refusal.cause_first().is_for_token()
         || packets.received.len() <= len
             && matches!(timeout(END_MAX, packets.receive()).await, Ok(Ok(false) | Err(_)))
 }
 
 /// Notes what the gate has added to the OK of a login, and returns the server's own part.
-fn without_fencing<'p>(success: &'p [u8], port: &Port) -> &'p [u8] {
+fn without_fencing<'p>(success: &'p [u8], port: &LocalPort) -> &'p [u8] {
     let at = memchr::memmem::rfind(success, FENCING_PARAMETER);
     port.report_fencing(
         "a session",
-        at.and_then(|at| Fencing::named(&success[at + FENCING_PARAMETER.len()..])),
+        at.and_then(|at| FencingStatus::named(&success[at + FENCING_PARAMETER.len()..])),
     );
     &success[..at.unwrap_or(success.len())]
 }
 
 /// The reason and the detail, if this payload looks like an error of the gate.
-fn refusal(payload: &[u8]) -> Option<Refusal> {
+fn refusal(payload: &[u8]) -> Option<GateRefusal> {
     // Error 1644.
     let message = payload.strip_prefix(b"\xFF\x6C\x06#45000")?;
-    Refusal::in_sql_error(&String::from_utf8_lossy(message))
+    GateRefusal::in_sql_error(&String::from_utf8_lossy(message))
 }
 
-impl Handshake {
+impl MysqlRelay {
     /// `None` if the client has left before its login.
-    fn failure(&self, why: &NotOpened, port: &Port) -> Option<Failure> {
+    fn failure(&self, why: &RelayOpenError, port: &LocalPort) -> Option<RequestFailure> {
         match why {
             // A gate sends no greeting while its server is down.
-            NotOpened::Unreachable(error) if self.sequence == 0 && absence::is_closed(error) => Some(
-                Failure::new(RefusalKind::Unreachable, &absence::explain(&port.gate, error)),
+            RelayOpenError::Unreachable(error) if self.sequence == 0 && outage::is_closed(error) => Some(
+                RequestFailure::new(RefusalKind::Unreachable, &outage::explain(&port.gate, error)),
             ),
             // A client may lose its patience while the gate lets its login wait.
-            NotOpened::ClientLeft => self.login.as_ref().map(|_| Failure::timed_out()),
+            RelayOpenError::ClientLeft => self.login.as_ref().map(|_| RequestFailure::timed_out()),
             _ => why.failure(port),
         }
     }
 
     /// Connects to the gate, and relays the login up to the gate's OK or error.
-    async fn open(&mut self, client: &mut Link, session: &Session<'_, Note>) -> Result<Link, NotOpened> {
+    async fn open(
+        &mut self,
+        client: &mut RelaySocket,
+        session: &RelaySession<'_, MysqlCommandMeta>,
+    ) -> Result<RelaySocket, RelayOpenError> {
         let port = session.port;
         let attempt = || async {
             // The client may be gone after the wait.
-            connect(&port.gate.places, Place::connect)
+            connect(&port.gate.hosts, EndpointHost::connect)
                 .await
-                .inspect_err(|_| session.note_command())
+                .inspect_err(|_| session.report_command_line())
         };
-        let (mut gate, place) = port.reach(|| client.has_left(), attempt).await?;
+        let (mut gate, place) = port.connect_with_retries(|| client.has_left(), attempt).await?;
         if gate.peek(HEADER + 1).await?[HEADER] == ERR {
             // No session begins, so none is older than the term. A reset would hide the error.
             self.has_token = true;
             return Ok(gate);
         }
-        let greeting = Greeting::parse(&read(&mut gate).await?).map_err(io::Error::other)?;
+        let greeting = MysqlGreeting::parse(&read(&mut gate).await?).map_err(io::Error::other)?;
         self.has_tls = place.uses_tls(greeting.offers_tls())?;
         let offer = TlsOffer::choose((client, &gate), port, self.has_tls).await;
         let mut login = self.greet(client, &greeting, offer).await.inspect_err(|why| {
-            if matches!(why, NotOpened::ClientLeft) {
+            if matches!(why, RelayOpenError::ClientLeft) {
                 port.warnings.once(LEFT_EARLY, offer.advice());
             }
         })?;
-        self.has_token = port.term.settle().await?.is_some();
+        self.has_token = port.term.resolve_token().await?.is_some();
         add_token(&mut login, port);
-        let database = Target::named(&login.database);
-        session.report(Event::LogsIn {
+        let database = JobRequestTarget::named(&login.database);
+        session.report(ConnectionEvent::LogsIn {
             database: database.clone(),
             effect: if is_of_dump(&login) {
-                Effect::None
+                RequestEffect::None
             } else {
-                Effect::Prelude
+                RequestEffect::SetupRequest
             },
         });
         if self.has_tls {
             gate.send(&packet(1, &login.tls_request())).await?;
-            gate = Link::new(place.start_tls(gate.stream).await?);
+            gate = RelaySocket::new(place.start_tls(gate.stream).await?);
         }
         self.send_gate(&mut gate, &login.to_payload(self.has_tls)).await?;
-        let switch =
-            switch_to_key(&login).filter(|_| place.tls_mode != Mode::Disable && !self.has_client_tls);
+        let switch = switch_to_key(&login)
+            .filter(|_| place.tls_mode != DatabaseTlsMode::Disable && !self.has_client_tls);
         self.login = Some(login);
         let checking = self.relay_password_check((client, &mut gate), session, switch);
         waits::during(port, LOGIN, database, checking).await?;
         Ok(gate)
     }
 
-    async fn pass_commands(&self, commands: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
-        let mut reader = self.login.as_ref().map(Commands::new).unwrap_or_default();
+    async fn pass_commands(
+        &self,
+        commands: &mut RelayDirection,
+        session: &RelaySession<'_, MysqlCommandMeta>,
+    ) -> Result<(), BrokenSide> {
+        let mut reader = self
+            .login
+            .as_ref()
+            .map(MysqlCommandTracker::new)
+            .unwrap_or_default();
         let whole_max = sql::start_max(session.port.is_strict).max(LOGIN_MAX);
         let mut wraps = false;
         if self.has_open_check && ends_without_command(commands).await? {
@@ -251,17 +276,23 @@ impl Handshake {
         Ok(())
     }
 
-    fn report_refused_certificate(&self, session: &Session<'_, Note>) {
+    fn report_refused_certificate(&self, session: &RelaySession<'_, MysqlCommandMeta>) {
         let advice = TlsOffer::Made.advice();
         session.port.warnings.once(LEFT_AFTER_LOGIN, advice);
         if !self.login.as_ref().is_some_and(is_of_dump) {
-            session.expect(Request::prelude(LOGIN), Note::new(Kind::Login, &[]));
-            session.finish(Outcome::Failed(Failure::new(RefusalKind::Temporary, advice)));
+            session.begin_request(
+                JobRequest::setup_request(LOGIN),
+                MysqlCommandMeta::new(MysqlCommandKind::Login, &[]),
+            );
+            session.finish(RequestOutcome::Failed(RequestFailure::new(
+                RefusalKind::Temporary,
+                advice,
+            )));
         }
     }
 
     /// The command with the token, if it is a `COM_CHANGE_USER`. The gate refuses a malformed one.
-    fn change_user(&self, command: &[u8], port: &Port) -> Option<Vec<u8>> {
+    fn change_user(&self, command: &[u8], port: &LocalPort) -> Option<Vec<u8>> {
         if command.first() != Some(&COM_CHANGE_USER) {
             return None;
         }
@@ -272,24 +303,24 @@ impl Handshake {
 
     async fn greet(
         &mut self,
-        client: &mut Link,
-        greeting: &Greeting,
+        client: &mut RelaySocket,
+        greeting: &MysqlGreeting,
         offer: TlsOffer,
-    ) -> Result<LoginPacket, NotOpened> {
+    ) -> Result<LoginPacket, RelayOpenError> {
         self.send_client(client, &greeting.to_payload(offer == TlsOffer::Made))
             .await?;
         let mut payload = self.read_client(client).await?;
         if LoginPacket::asks_for_tls(&payload) {
             // This is no mere look at the port, so a failure counts.
             if offer != TlsOffer::Made || local_tls::accept(client).await.is_err() {
-                return Err(Malformed(offer.advice()).into());
+                return Err(MalformedError(offer.advice()).into());
             }
             self.has_client_tls = true;
             // The client checks the certificate only after the handshake.
             payload = self
                 .read_client(client)
                 .await
-                .or(Err(Malformed(offer.advice())))?;
+                .or(Err(MalformedError(offer.advice())))?;
         }
         Ok(LoginPacket::parse(&payload, greeting)?)
     }
@@ -298,10 +329,10 @@ impl Handshake {
     /// its password.
     async fn relay_password_check(
         &mut self,
-        (client, gate): (&mut Link, &mut Link),
-        session: &Session<'_, Note>,
+        (client, gate): (&mut RelaySocket, &mut RelaySocket),
+        session: &RelaySession<'_, MysqlCommandMeta>,
         mut switch: Option<Vec<u8>>,
-    ) -> Result<(), NotOpened> {
+    ) -> Result<(), RelayOpenError> {
         let port = session.port;
         let mut has_early_command = false;
         let mut has_switched = false;
@@ -321,11 +352,11 @@ impl Handshake {
                             self.has_client_tls && self.login.as_ref().is_some_and(checks_after_login);
                     }
                     if let Some(why) = refusal(&payload) {
-                        answers::report_refusal(why, session);
+                        responses::report_refusal(why, session);
                     }
                     self.send_client(client, &payload).await?;
                     if matches!(payload.first(), Some(&(OK | ERR))) {
-                        session.finish(Outcome::Done);
+                        session.finish(RequestOutcome::Done);
                         return Ok(());
                     }
                 }
@@ -343,19 +374,19 @@ impl Handshake {
         }
     }
 
-    async fn read_client(&mut self, client: &mut Link) -> Result<Vec<u8>, NotOpened> {
+    async fn read_client(&mut self, client: &mut RelaySocket) -> Result<Vec<u8>, RelayOpenError> {
         self.sequence = self.sequence.wrapping_add(1);
         read(client).await.map_err(client_left)
     }
 
-    async fn send_client(&mut self, client: &mut Link, payload: &[u8]) -> Result<(), NotOpened> {
+    async fn send_client(&mut self, client: &mut RelaySocket, payload: &[u8]) -> Result<(), RelayOpenError> {
         let bytes = packet(self.sequence, payload);
         self.sequence = self.sequence.wrapping_add(1);
         client.send(&bytes).await.map_err(client_left)
     }
 
     /// Sends the client's last packet. On each side, a request for TLS has taken one number.
-    async fn send_gate(&self, gate: &mut Link, payload: &[u8]) -> io::Result<()> {
+    async fn send_gate(&self, gate: &mut RelaySocket, payload: &[u8]) -> io::Result<()> {
         let without_tls = self.sequence.wrapping_sub(1 + u8::from(self.has_client_tls));
         let sequence = without_tls.wrapping_add(self.has_tls.into());
         gate.send(&packet(sequence, payload)).await
@@ -370,15 +401,15 @@ fn is_of_dump(login: &LoginPacket) -> bool {
 }
 
 /// A client that has nothing to do would send `COM_QUIT`.
-async fn ends_without_command(commands: &mut OneWay) -> Result<bool, Broken> {
+async fn ends_without_command(commands: &mut RelayDirection) -> Result<bool, BrokenSide> {
     match commands.fill(1).await {
         Ok(has_command) => Ok(!has_command),
-        Err(Broken::Sender) => Ok(true),
+        Err(BrokenSide::Sender) => Ok(true),
         Err(other) => Err(other),
     }
 }
 
-fn add_token(login: &mut LoginPacket, port: &Port) {
+fn add_token(login: &mut LoginPacket, port: &LocalPort) {
     // The login decides which resource the token is for, and `mysqldump` names its database only later.
     let database = port.gate.resource().split(['?', '#']).next();
     login.set_optional_database(&database.and_then(percent::decoded).unwrap_or_default());

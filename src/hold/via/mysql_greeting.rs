@@ -1,83 +1,85 @@
-//! The start of a connection to a gate of MySQL, and a question that needs no more than that: see `wire/mysql/question.rs`.
+//! The start of a connection to a gate of MySQL, and a question that needs no more than that: see `wire/mysql/report_query.rs`.
 
 use std::io;
 
 use tokio::time::timeout;
 
-use super::opening::{HOST_MAX, Link};
-use crate::endpoint::{Endpoint, Place};
-use crate::net::Stream;
-use crate::wire::conversation::Conversation;
+use super::opening::{HOST_MAX, RelaySocket};
+use crate::endpoint::{Endpoint, EndpointHost};
+use crate::net::NetStream;
+use crate::wire::conversation::SqlConversation;
 use crate::wire::mysql::{
-    ERR, Greeting, HEADER, LoginPacket, MysqlConversation, OK, QUESTION_START, header, packet,
-    rest_of_question,
+    ERR, HEADER, LoginPacket, MysqlConversation, MysqlGreeting, OK, REPORT_QUERY_START, header, packet,
+    rest_of_report_query,
 };
 use crate::wire::report::QUESTION_ATTRIBUTE;
 
 /// Connects to the first gate that greets. The last one may also send an error.
-pub(super) async fn connect<'p, F: Future<Output = io::Result<Stream>>>(
-    places: &'p [Place],
-    open: impl Fn(&'p Place) -> F,
-) -> io::Result<(Link, &'p Place)> {
+pub(super) async fn connect<'p, F: Future<Output = io::Result<NetStream>>>(
+    places: &'p [EndpointHost],
+    open: impl Fn(&'p EndpointHost) -> F,
+) -> io::Result<(RelaySocket, &'p EndpointHost)> {
     let (last, others) = places.split_last().expect("a URL has a host");
     for place in others {
         let greeted = async {
-            let mut gate = Link::new(open(place).await.ok()?);
+            let mut gate = RelaySocket::new(open(place).await.ok()?);
             (gate.peek(HEADER + 1).await.ok()?[HEADER] != ERR).then_some(gate)
         };
         if let Ok(Some(gate)) = timeout(HOST_MAX, greeted).await {
             return Ok((gate, place));
         }
     }
-    let mut gate = Link::new(open(last).await?);
+    let mut gate = RelaySocket::new(open(last).await?);
     gate.peek(HEADER + 1).await?;
     Ok((gate, last))
 }
 
 /// The payload of the next packet.
-pub(super) async fn read(from: &mut Link) -> io::Result<Vec<u8>> {
+pub(super) async fn read(from: &mut RelaySocket) -> io::Result<Vec<u8>> {
     let (len, _) = header(from.peek(HEADER).await?).expect("the header has come whole");
     Ok(from.take(HEADER + len).await?.split_off(HEADER))
 }
 
 /// Returns the text of the login's error. It is empty if a server has let `user` in.
-pub(super) async fn ask(
+pub(super) async fn query_gate(
     gate: &Endpoint,
     (user, database): (&str, &str),
-    question: &str,
+    query: &str,
 ) -> io::Result<String> {
-    let (mut link, place) = connect(&gate.places, open).await?;
-    let first = read(&mut link).await?;
+    let (mut socket, place) = connect(&gate.hosts, open).await?;
+    let first = read(&mut socket).await?;
     if first.first() == Some(&ERR) {
         return Ok(text_of(&first));
     }
-    let greeting = Greeting::parse(&first).map_err(io::Error::other)?;
-    let mut login = LoginPacket::for_question(user, &greeting).map_err(io::Error::other)?;
+    let greeting = MysqlGreeting::parse(&first).map_err(io::Error::other)?;
+    let mut login = LoginPacket::for_report_query(user, &greeting).map_err(io::Error::other)?;
     login.set_default_database(database.as_bytes());
-    login.set_attribute(QUESTION_ATTRIBUTE, question);
+    login.set_attribute(QUESTION_ATTRIBUTE, query);
     if place.uses_tls(greeting.offers_tls())? {
-        link.send(&rest_of_question(login.tls_request())).await?;
-        link = Link::new(place.start_tls(link.stream).await?);
-        link.send(&packet(2, &login.to_payload(true))).await?;
+        socket.send(&rest_of_report_query(login.tls_request())).await?;
+        socket = RelaySocket::new(place.start_tls(socket.stream).await?);
+        socket.send(&packet(2, &login.to_payload(true))).await?;
     } else {
-        link.send(&rest_of_question(login.to_payload(false))).await?;
+        socket
+            .send(&rest_of_report_query(login.to_payload(false)))
+            .await?;
     }
-    end_login(link).await
+    end_login(socket).await
 }
 
-async fn open(place: &Place) -> io::Result<Stream> {
-    place.connect_with(&[QUESTION_START]).await
+async fn open(place: &EndpointHost) -> io::Result<NetStream> {
+    place.connect_with(&[REPORT_QUERY_START]).await
 }
 
 /// Only a server asks for a password. It gets an empty one.
-async fn end_login(mut link: Link) -> io::Result<String> {
+async fn end_login(mut socket: RelaySocket) -> io::Result<String> {
     loop {
-        let sequence = link.peek(HEADER).await?[HEADER - 1];
-        let answer = read(&mut link).await?;
-        match answer.first() {
-            Some(&ERR) => return Ok(text_of(&answer)),
-            Some(&OK) => return link.send(MysqlConversation::QUIT).await.map(|()| String::new()),
-            _ => link.send(&packet(sequence.wrapping_add(1), &[])).await?,
+        let sequence = socket.peek(HEADER).await?[HEADER - 1];
+        let response = read(&mut socket).await?;
+        match response.first() {
+            Some(&ERR) => return Ok(text_of(&response)),
+            Some(&OK) => return socket.send(MysqlConversation::QUIT).await.map(|()| String::new()),
+            _ => socket.send(&packet(sequence.wrapping_add(1), &[])).await?,
         }
     }
 }

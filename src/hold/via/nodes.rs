@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::fallback::Fallbacks;
+use super::fallback::TlsFallbacks;
 use super::finishing::FinishLimit;
-use super::{Absence, Port, Purpose, accept, handshake, http, listen};
+use super::{GateOutage, LocalPort, PortPurpose, accept, handshake, http, listen};
 use crate::endpoint::{Endpoint, UrlError};
 use crate::hold::verdict::PortId;
 
@@ -28,7 +28,7 @@ pub(super) struct NodePorts {
 
 /// Why a listener gets no local port.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum NoPort {
+pub(super) enum OpenPortError {
     #[error("hold opens at most {PORTS_MAX} ports")]
     TooMany,
     #[error(transparent)]
@@ -52,8 +52,8 @@ impl NodePorts {
     }
 
     /// Notes a port that the user has asked for, so that its listener gets no second one.
-    pub(super) fn add(&self, port: &Port) {
-        let (host, number) = port.gate.places[0].host_and_port();
+    pub(super) fn add(&self, port: &LocalPort) {
+        let (host, number) = port.gate.hosts[0].host_and_port();
         self.numbers
             .lock()
             .insert((port.variable.clone(), host, number), port.id.number);
@@ -81,13 +81,13 @@ impl NodePorts {
     }
 }
 
-impl Port {
+impl LocalPort {
     /// The local port for a listener that a reply at this port names. Without a host, it has that of this port's gate.
     ///
     /// # Errors
     /// Why there is none.
-    pub(super) fn for_listener(&self, host: Option<&str>, port: u16) -> Result<u16, NoPort> {
-        let host = host.map_or_else(|| self.gate.places[0].host_and_port().0, str::to_ascii_lowercase);
+    pub(super) fn for_listener(&self, host: Option<&str>, port: u16) -> Result<u16, OpenPortError> {
+        let host = host.map_or_else(|| self.gate.hosts[0].host_and_port().0, str::to_ascii_lowercase);
         let nodes = &self.nodes;
         let mut numbers = nodes.numbers.lock();
         let key = (self.variable.clone(), host, port);
@@ -95,44 +95,44 @@ impl Port {
             return Ok(*number);
         }
         if numbers.len() >= PORTS_MAX {
-            return Err(NoPort::TooMany);
+            return Err(OpenPortError::TooMany);
         }
-        let gate = self.gate.beside(&key.1, port)?;
-        let opened = self.open_copy(gate, Purpose::FromReply);
+        let gate = self.gate.for_sibling_listener(&key.1, port)?;
+        let opened = self.open_copy(gate, PortPurpose::FromReply);
         let number = opened?.id.number;
         numbers.insert(key, number);
         Ok(number)
     }
 
     /// Opens a port that belongs to the same way and gate as this one.
-    pub(super) fn open_copy(&self, gate: Endpoint, purpose: Purpose) -> io::Result<Arc<Port>> {
+    pub(super) fn open_copy(&self, gate: Endpoint, purpose: PortPurpose) -> io::Result<Arc<LocalPort>> {
         let nodes = &self.nodes;
         let mut accepting = nodes.accepting.lock();
         let accepting = accepting
             .as_mut()
             .ok_or_else(|| io::Error::other("the command has ended"))?;
         let listener = listen()?;
-        if matches!(purpose, Purpose::Caught(_)) {
+        if matches!(purpose, PortPurpose::Caught(_)) {
             handshake::prepare(&listener)?;
         }
         let number = listener.local_addr()?.port();
-        let port = Arc::new(Port {
+        let port = Arc::new(LocalPort {
             id: PortId { number, ..self.id },
             variable: self.variable.clone(),
             gate,
             term: Arc::clone(&self.term),
             header: self.header.clone(),
-            guard: Arc::clone(&self.guard),
+            client_filter: Arc::clone(&self.client_filter),
             is_strict: self.is_strict,
             reporter: Arc::clone(&self.reporter),
             warnings: Arc::clone(&self.warnings),
             asked_at: Mutex::default(),
-            signed: http::Signed::new(),
+            signed: http::SignedRequests::new(),
             nodes: Arc::clone(nodes),
             purpose,
             is_only_gate: self.is_only_gate,
-            absence: Absence::default(),
-            fallbacks: Fallbacks::default(),
+            outage: GateOutage::default(),
+            fallbacks: TlsFallbacks::default(),
             connect_error: Mutex::default(),
             own_clients: Mutex::default(),
         });

@@ -5,68 +5,68 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::{Port, Purpose, absence};
-use crate::base::{Buf, Reason};
-use crate::endpoint::Protocol;
+use super::{LocalPort, PortPurpose, outage};
+use crate::base::{ByteBuf, Reason};
+use crate::endpoint::UrlProtocol;
 use crate::hold::say::say;
-use crate::hold::term::Silence;
-use crate::hold::verdict::{Failure, PortEvent};
-use crate::net::{Alarm, Duplex, Stream, TlsFailure, linger};
+use crate::hold::term::ElectionTimeoutError;
+use crate::hold::verdict::{PortEvent, RequestFailure};
+use crate::net::{AsyncIoAdapter, DeadlineTimer, NetStream, TlsFailure, linger};
 use crate::report::RefusalKind;
-use crate::wire::Malformed;
+use crate::wire::MalformedError;
 
 /// The connection to the client or to the gate.
-pub(super) struct Link {
-    pub(super) stream: Stream,
-    inbox: Buf,
+pub(super) struct RelaySocket {
+    pub(super) stream: NetStream,
+    inbox: ByteBuf,
 }
 
 /// Why a connection is not forwarded.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum NotOpened {
+pub(super) enum RelayOpenError {
     #[error("the client has left")]
     ClientLeft,
     /// The client breaks its protocol.
     #[error(transparent)]
-    Malformed(#[from] Malformed),
+    Malformed(#[from] MalformedError),
     /// The connection to the gate failed.
     #[error(transparent)]
     Unreachable(#[from] io::Error),
     #[error(transparent)]
-    Unsettled(#[from] Silence),
+    ElectionTimeout(#[from] ElectionTimeoutError),
 }
 
-impl NotOpened {
+impl RelayOpenError {
     /// `None` if the client has given up by itself.
-    pub(super) fn failure(&self, port: &Port) -> Option<Failure> {
+    pub(super) fn failure(&self, port: &LocalPort) -> Option<RequestFailure> {
         let why = match self {
-            NotOpened::ClientLeft => return None,
-            NotOpened::Unreachable(error) => absence::explain(&port.gate, error),
-            NotOpened::Malformed(_) | NotOpened::Unsettled(_) => self.to_string(),
+            RelayOpenError::ClientLeft => return None,
+            RelayOpenError::Unreachable(error) => outage::explain(&port.gate, error),
+            RelayOpenError::Malformed(_) | RelayOpenError::ElectionTimeout(_) => self.to_string(),
         };
-        Some(Failure::new(RefusalKind::Temporary, &why))
+        Some(RequestFailure::new(RefusalKind::Temporary, &why))
     }
 
     /// The libraries of Redis and MySQL connect again after a lost connection, but not after an error.
-    fn is_shown_as_lost(&self, port: &Port) -> bool {
-        matches!(self, NotOpened::Unreachable(error) if absence::is_away(error) || TlsFailure::is_denial(error))
-            && matches!(port.gate.protocol, Protocol::Redis | Protocol::Mysql)
+    fn is_shown_as_lost(&self, port: &LocalPort) -> bool {
+        matches!(self, RelayOpenError::Unreachable(error) if outage::is_unavailable(error) || TlsFailure::is_denial(error))
+            && matches!(port.gate.protocol, UrlProtocol::Redis | UrlProtocol::Mysql)
             && !port.is_own()
     }
 }
 
-impl Link {
-    pub(super) fn new(stream: Stream) -> Link {
-        let inbox = Buf::default();
-        Link { stream, inbox }
+impl RelaySocket {
+    pub(super) fn new(stream: NetStream) -> RelaySocket {
+        let inbox = ByteBuf::default();
+        RelaySocket { stream, inbox }
     }
 
-    pub(super) fn of_client(socket: tokio::net::TcpStream) -> Link {
+    pub(super) fn of_client(socket: tokio::net::TcpStream) -> RelaySocket {
         // Without this, the second part of an answer could wait 40 ms for an acknowledgement.
         let _best_effort = socket.set_nodelay(true);
-        let mut stream = Stream::tcp(socket);
+        let mut stream = NetStream::tcp(socket);
         stream.reset_on_drop();
-        Link::new(stream)
+        RelaySocket::new(stream)
     }
 
     /// The next `len` bytes. They stay in the inbox. If the caller gives up the wait, no byte is lost.
@@ -77,7 +77,7 @@ impl Link {
         self.stream.fill(&mut self.inbox, len).await
     }
 
-    /// As [`Link::peek`], but the bytes leave the inbox.
+    /// As [`RelaySocket::peek`], but the bytes leave the inbox.
     pub(super) async fn take(&mut self, len: usize) -> io::Result<Vec<u8>> {
         let bytes = self.peek(len).await?.to_vec();
         self.inbox.consume(len);
@@ -107,62 +107,62 @@ impl Link {
         Some(self.inbox.filled())
     }
 
-    /// Tells the client why its connection is not forwarded. `answer` writes that in its protocol.
+    /// Tells the client why its connection is not forwarded. `response` writes that in its protocol.
     pub(super) async fn refuse(
         mut self,
-        why: NotOpened,
-        port: &Port,
-        answer: impl FnOnce(Reason, &str) -> Vec<u8>,
+        why: RelayOpenError,
+        port: &LocalPort,
+        response: impl FnOnce(Reason, &str) -> Vec<u8>,
     ) {
         let is_shown_as_lost = why.is_shown_as_lost(port);
         let (reason, message) = match why {
-            NotOpened::ClientLeft => return,
-            NotOpened::Malformed(malformed) => (Reason::BadRequest, malformed.to_string()),
-            NotOpened::Unreachable(error) => {
-                let message = absence::explain(&port.gate, &error);
+            RelayOpenError::ClientLeft => return,
+            RelayOpenError::Malformed(malformed) => (Reason::BadRequest, malformed.to_string()),
+            RelayOpenError::Unreachable(error) => {
+                let message = outage::explain(&port.gate, &error);
                 *port.connect_error.lock() = Some(error);
                 (Reason::UpstreamUnreachable, message)
             }
-            NotOpened::Unsettled(silence) => (Reason::StoreUnavailable, silence.to_string()),
+            RelayOpenError::ElectionTimeout(error) => (Reason::StoreUnavailable, error.to_string()),
         };
         // The clients of a cluster also try nodes that are down.
-        if reason == Reason::UpstreamUnreachable && port.purpose != Purpose::FromReply {
+        if reason == Reason::UpstreamUnreachable && port.purpose != PortPurpose::FromReply {
             port.report(PortEvent::Unreachable { why: message.clone() });
         }
         if !port.warnings.is_silent() {
             say!("{message}");
         }
-        let answer = answer(reason, &format!("fencegate hold: {message}"));
+        let response = response(reason, &format!("fencegate hold: {message}"));
         // Without an answer, only a reset shows that something is wrong.
-        if answer.is_empty() {
+        if response.is_empty() {
             return;
         }
         if !is_shown_as_lost {
-            let _client_has_left = self.send(&answer).await;
+            let _client_has_left = self.send(&response).await;
         }
         close(self.stream).await;
     }
 
-    pub(super) fn into_duplex(self) -> Duplex {
-        Duplex::new(self.stream, self.inbox)
+    pub(super) fn into_duplex(self) -> AsyncIoAdapter {
+        AsyncIoAdapter::new(self.stream, self.inbox)
     }
 }
 
 /// Marks an error of the client's connection. All other errors count as the gate's.
-pub(super) fn client_left(_: io::Error) -> NotOpened {
-    NotOpened::ClientLeft
+pub(super) fn client_left(_: io::Error) -> RelayOpenError {
+    RelayOpenError::ClientLeft
 }
 
 /// Connects to the gate of a URL that can have only one.
-pub(super) async fn connect(port: &Port, client: &Link) -> Result<Link, NotOpened> {
-    let reaching = port.reach(|| client.has_left(), || port.gate.places[0].connect());
-    Ok(Link::new(reaching.await?))
+pub(super) async fn connect(port: &LocalPort, client: &RelaySocket) -> Result<RelaySocket, RelayOpenError> {
+    let reaching = port.connect_with_retries(|| client.has_left(), || port.gate.hosts[0].connect());
+    Ok(RelaySocket::new(reaching.await?))
 }
 
 /// Closes a connection so that the client gets everything that was sent to it.
-pub(super) async fn close(client: Stream) {
+pub(super) async fn close(client: NetStream) {
     client.forgive();
-    linger::close(client, &mut Alarm::default()).await;
+    linger::close(client, &mut DeadlineTimer::default()).await;
 }
 
 /// How long a gate may take for its first answer, if the URL has another host to try.

@@ -14,8 +14,8 @@ use socket2::Type;
 use tokio::task::spawn_blocking;
 
 use self::descriptors::{UsedDescriptors, find_in_job, has_open};
-use super::Port;
-use super::opening::Link;
+use super::LocalPort;
+use super::opening::RelaySocket;
 use crate::decide::rules::BY_LOCK;
 use crate::hold::presented::VARIABLES;
 use crate::hold::processes::{descendants, entries, inspect};
@@ -23,7 +23,7 @@ use crate::hold::term::FOLLOWER;
 
 /// The client's end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Socket {
+struct ClientSocket {
     user: u32,
     /// Zero if the client has closed the socket.
     inode: u64,
@@ -31,7 +31,7 @@ struct Socket {
 
 /// Why a client may not use a local port.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
-pub(super) enum Denied {
+pub(super) enum ClientDeniedError {
     #[error("the client can't be checked: {0}")]
     Unchecked(String),
     #[error("the client had closed it before it was checked")]
@@ -44,7 +44,7 @@ pub(super) enum Denied {
 
 /// Decides which clients may use the local ports. A check takes microseconds.
 #[derive(Debug)]
-pub(super) struct Guard {
+pub(super) struct ClientFilter {
     /// The lock's number, the list of several locks, or the mark of a followed command.
     token: String,
     other_jobs: Mutex<OtherJobs>,
@@ -57,9 +57,9 @@ struct OtherJobs {
     found_at: Option<Instant>,
 }
 
-impl Guard {
-    pub(super) fn new(token: String) -> Guard {
-        Guard {
+impl ClientFilter {
+    pub(super) fn new(token: String) -> ClientFilter {
+        ClientFilter {
             token,
             other_jobs: Mutex::default(),
         }
@@ -72,18 +72,18 @@ impl Guard {
     ///
     /// # Errors
     /// Why the client is refused.
-    pub(super) fn admit(&self, peer: SocketAddr, port: u16) -> Result<(), Denied> {
-        let socket = find(peer, port).map_err(|error| Denied::Unchecked(error.to_string()))?;
-        let socket = socket.ok_or(Denied::Closed)?;
+    pub(super) fn admit(&self, peer: SocketAddr, port: u16) -> Result<(), ClientDeniedError> {
+        let socket = find(peer, port).map_err(|error| ClientDeniedError::Unchecked(error.to_string()))?;
+        let socket = socket.ok_or(ClientDeniedError::Closed)?;
         if socket.user != rustix::process::geteuid().as_raw() {
             return match descendants().iter().any(|process| may_have(process.id, socket)) {
                 true => Ok(()),
-                false if is_open(peer, port) => Err(Denied::OtherUser),
-                false => Err(Denied::Closed),
+                false if is_open(peer, port) => Err(ClientDeniedError::OtherUser),
+                false => Err(ClientDeniedError::Closed),
             };
         }
         match self.find_other_job(socket.inode) {
-            Some(id) => Err(Denied::OtherLock(id)),
+            Some(id) => Err(ClientDeniedError::OtherLock(id)),
             None => Ok(()),
         }
     }
@@ -92,7 +92,7 @@ impl Guard {
     /// process. Processes with another number are rare, so this costs little.
     fn find_other_job(&self, inode: u64) -> Option<i32> {
         let mut known = self.other_jobs.lock();
-        if known.found_at.is_none_or(|at| at.elapsed() > KNOWN_FOR) {
+        if known.found_at.is_none_or(|at| at.elapsed() > CACHE_TIME) {
             // `verify` opens a port for each of its requests. On a busy host, the searches would outlast its lease.
             let own_id = std::process::id().cast_signed();
             if has_open(own_id, inode) {
@@ -117,7 +117,7 @@ pub(super) fn is_open(peer: SocketAddr, port: u16) -> bool {
 }
 
 /// The client's process, if it is one of the job. The search may be long, so another thread does it.
-pub(super) async fn process_of(client: &Link, port: &Port) -> Option<i32> {
+pub(super) async fn process_of(client: &RelaySocket, port: &LocalPort) -> Option<i32> {
     let (peer, port) = (client.stream.peer_address()?, port.id.number);
     spawn_blocking(move || process_of_job(peer, port)).await.ok()?
 }
@@ -153,18 +153,18 @@ pub(super) fn process_of_job(peer: SocketAddr, port: u16) -> Option<i32> {
 }
 
 /// Finds the client's socket, unless the client has closed it.
-fn find(peer: SocketAddr, port: u16) -> io::Result<Option<Socket>> {
+fn find(peer: SocketAddr, port: u16) -> io::Result<Option<ClientSocket>> {
     // The ports listen on 127.0.0.1 only.
     let SocketAddr::V4(peer) = peer else {
         return Ok(None);
     };
-    let socket = ask_kernel(peer, port).or_else(|_not_allowed| search_tables(peer, port))?;
+    let socket = query_sock_diag(peer, port).or_else(|_not_allowed| search_tables(peer, port))?;
     Ok(socket.filter(|socket| socket.inode != 0))
 }
 
-/// This is slower than [`ask_kernel`]: the tables have a line for each connection of the machine. They are read
+/// This is slower than [`query_sock_diag`]: the tables have a line for each connection of the machine. They are read
 /// below `/proc/self`, because systemd's `ProcSubset=pid` hides `/proc/net`.
-fn search_tables(peer: SocketAddrV4, port: u16) -> io::Result<Option<Socket>> {
+fn search_tables(peer: SocketAddrV4, port: u16) -> io::Result<Option<ClientSocket>> {
     let own = SocketAddrV4::new(Ipv4Addr::LOCALHOST, port);
     // A table can skip a line if other sockets are closed while it is read.
     for _ in 0..2 {
@@ -182,7 +182,7 @@ fn search_tables(peer: SocketAddrV4, port: u16) -> io::Result<Option<Socket>> {
 }
 
 /// Asks the kernel for one socket, by sock_diag(7). Some kernels and containers don't allow that.
-fn ask_kernel(peer: SocketAddrV4, port: u16) -> io::Result<Option<Socket>> {
+fn query_sock_diag(peer: SocketAddrV4, port: u16) -> io::Result<Option<ClientSocket>> {
     const BY_FAMILY: u16 = 20;
     let mut request = [0_u8; 72];
     let mut put = |at: usize, bytes: &[u8]| request[at..at + bytes.len()].copy_from_slice(bytes);
@@ -199,12 +199,13 @@ fn ask_kernel(peer: SocketAddrV4, port: u16) -> io::Result<Option<Socket>> {
     let protocol = libc::NETLINK_SOCK_DIAG.into();
     let mut netlink = socket2::Socket::new(libc::AF_NETLINK.into(), Type::RAW, Some(protocol))?;
     netlink.send(&request)?;
-    let mut answer = [0_u8; 1024];
-    let len = netlink.read(&mut answer)?;
-    let number = |at: usize| u32::from_ne_bytes([answer[at], answer[at + 1], answer[at + 2], answer[at + 3]]);
-    let kind = u16::from_ne_bytes([answer[4], answer[5]]);
+    let mut response = [0_u8; 1024];
+    let len = netlink.read(&mut response)?;
+    let number =
+        |at: usize| u32::from_ne_bytes([response[at], response[at + 1], response[at + 2], response[at + 3]]);
+    let kind = u16::from_ne_bytes([response[4], response[5]]);
     if kind == BY_FAMILY && len >= 88 {
-        return Ok(Some(Socket {
+        return Ok(Some(ClientSocket {
             user: number(80),
             inode: number(84).into(),
         }));
@@ -216,7 +217,7 @@ fn ask_kernel(peer: SocketAddrV4, port: u16) -> io::Result<Option<Socket>> {
 }
 
 /// A process that has changed its user without starting a program may hide its files. Then only the users are compared.
-fn may_have(pid: i32, socket: Socket) -> bool {
+fn may_have(pid: i32, socket: ClientSocket) -> bool {
     match find_in_job(pid, socket.inode) {
         Ok(descriptor) => descriptor.is_some(),
         Err(_hidden) => {
@@ -251,7 +252,7 @@ fn as_ipv6(address: SocketAddrV4) -> String {
 }
 
 /// Finds the socket with these two ends in a table.
-fn find_line(table: &[u8], [local, remote]: [String; 2]) -> Option<Socket> {
+fn find_line(table: &[u8], [local, remote]: [String; 2]) -> Option<ClientSocket> {
     let ends = format!(" {local} {remote} ");
     // There may be thousands of lines.
     let at = memmem::find(table, ends.as_bytes())?;
@@ -260,17 +261,17 @@ fn find_line(table: &[u8], [local, remote]: [String; 2]) -> Option<Socket> {
     // The state, the queues, the timer and the retries are before the user, and a timeout is behind it.
     let user = words.nth(4)?.parse().ok()?;
     let inode = words.nth(1)?.parse().ok()?;
-    Some(Socket { user, inode })
+    Some(ClientSocket { user, inode })
 }
 
 /// After this time, new processes with another number are noticed.
-const KNOWN_FOR: Duration = Duration::from_secs(5);
+const CACHE_TIME: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {
     use std::net::{SocketAddr, TcpListener, TcpStream};
 
-    use super::{Guard, Socket, as_ipv4, ask_kernel, find_line, is_open, search_tables};
+    use super::{ClientFilter, ClientSocket, as_ipv4, find_line, is_open, query_sock_diag, search_tables};
 
     #[test]
     fn the_owner_of_a_connection_is_found() {
@@ -283,7 +284,7 @@ mod tests {
         };
         assert_eq!(
             found("127.0.0.1:49153"),
-            Some(Socket {
+            Some(ClientSocket {
                 user: 1000,
                 inode: 12
             })
@@ -293,13 +294,13 @@ mod tests {
         let port = listener.local_addr().unwrap().port();
         let client = TcpStream::connect(("127.0.0.1", port)).unwrap();
         let peer = client.local_addr().unwrap();
-        assert_eq!(Guard::new("34".into()).admit(peer, port), Ok(()));
+        assert_eq!(ClientFilter::new("34".into()).admit(peer, port), Ok(()));
         assert!(is_open(peer, port));
         let SocketAddr::V4(address) = peer else {
             panic!("{peer}")
         };
         assert_eq!(
-            ask_kernel(address, port).unwrap(),
+            query_sock_diag(address, port).unwrap(),
             search_tables(address, port).unwrap()
         );
         drop(client);
@@ -311,7 +312,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let client = TcpStream::connect(address).unwrap();
-        let guard = Guard::new("34".into());
+        let guard = ClientFilter::new("34".into());
         assert_eq!(guard.admit(client.local_addr().unwrap(), address.port()), Ok(()));
         assert_eq!(guard.other_jobs.lock().found_at, None);
     }

@@ -13,31 +13,33 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use self::batches::Batches;
-use self::encryption::{Negotiated, hide_channel_binding, negotiate, refusal_of_binding};
-use super::fallback::TlsTry;
-use super::one_way::{Broken, OneWay, START_BYTES};
-use super::opening::{HOST_MAX, Link, NotOpened, client_left, close};
-use super::relay::{Dialect, relay};
-use super::session::Session;
-use super::{Port, login, sql};
-use crate::endpoint::Place;
-use crate::endpoint::tls::Mode;
-use crate::hold::presented::Presented;
-use crate::hold::verdict::{Effect, Event, Failure, Outcome, Request, Target};
-use crate::report::{Refusal, RefusalKind};
-use crate::wire::Malformed;
-use crate::wire::postgres::{
-    FirstPacket, HEADER, SSL_REQUEST, Startup, fatal, first_packet_len, header, message,
+use self::batches::PostgresRequestTracker;
+use self::encryption::{NegotiatedClient, hide_channel_binding, negotiate, refusal_of_binding};
+use super::direction::{BrokenSide, RelayDirection, START_BYTES};
+use super::fallback::TlsAttempt;
+use super::opening::{HOST_MAX, RelayOpenError, RelaySocket, client_left, close};
+use super::relay::{RelayProtocol, relay};
+use super::session::RelaySession;
+use super::{LocalPort, login, sql};
+use crate::endpoint::EndpointHost;
+use crate::endpoint::tls::DatabaseTlsMode;
+use crate::hold::presented::PresentedTokens;
+use crate::hold::verdict::{
+    ConnectionEvent, JobRequest, JobRequestTarget, RequestEffect, RequestFailure, RequestOutcome,
 };
-use crate::wire::report::{FENCING_PARAMETER, Fencing, QUESTION_OPTION};
+use crate::report::{GateRefusal, RefusalKind};
+use crate::wire::MalformedError;
+use crate::wire::postgres::{
+    FirstPacket, HEADER, SSL_REQUEST, StartupMessage, fatal, first_packet_len, header, message,
+};
+use crate::wire::report::{FENCING_PARAMETER, FencingStatus, QUESTION_OPTION};
 
 /// A ReadyForQuery ends the answer to a request.
 #[derive(Default)]
-struct Postgres {
+struct PostgresRelay {
     has_token: bool,
     is_psql: bool,
-    database: Option<Target>,
+    database: Option<JobRequestTarget>,
     /// What the last ReadyForQuery has said.
     is_in_transaction: AtomicBool,
     /// The client has got an error for a request, and waits for a ReadyForQuery or for the end.
@@ -45,28 +47,28 @@ struct Postgres {
 }
 
 /// A connection whose first packet the gate has got.
-struct Opened {
-    gate: Link,
-    dialect: Postgres,
+struct OpenedPostgresRelay {
+    gate: RelaySocket,
+    protocol: PostgresRelay,
     /// The client has been asked for its first message of SASL.
     uses_sasl: bool,
 }
 
 /// A query of `hold` itself has this, and learns by it whether it has succeeded.
-type Own = Option<oneshot::Sender<bool>>;
+type OwnQueryResult = Option<oneshot::Sender<bool>>;
 
-pub(super) async fn serve(client: Link, port: &Port) {
-    let Some(Negotiated { mut client, tls }) = negotiate(client, port).await else {
+pub(super) async fn serve(client: RelaySocket, port: &LocalPort) {
+    let Some(NegotiatedClient { mut client, tls }) = negotiate(client, port).await else {
         return;
     };
-    let session = Session::open(port, client.stream.peer_address());
-    session.expect(Request::new("the login".into(), false), None);
+    let session = RelaySession::open(port, client.stream.peer_address());
+    session.begin_request(JobRequest::new("the login".into(), false), None);
     let mut opened = match open(&mut client, &session).await {
         Ok(opened) => opened,
         Err(why) => {
             match why.failure(port) {
-                Some(failure) => _ = session.finish(Outcome::Failed(failure)),
-                None => session.report(Event::ClientEnded),
+                Some(failure) => _ = session.finish(RequestOutcome::Failed(failure)),
+                None => session.report(ConnectionEvent::ClientEnded),
             }
             session.close(None);
             return client.refuse(why, port, fatal).await;
@@ -76,32 +78,43 @@ pub(super) async fn serve(client: Link, port: &Port) {
         && let Some(error) = refusal_of_binding(&mut client, &mut opened.gate).await
     {
         drop(opened);
-        return end_tls_try(tls, client, &error, &session).await;
+        return end_tls_attempt(tls, client, &error, &session).await;
     }
-    relay(&opened.dialect, &session, client, opened.gate).await;
+    relay(&opened.protocol, &session, client, opened.gate).await;
 }
 
 /// The error counts only if the client doesn't try again without TLS.
-async fn end_tls_try(tls: TlsTry<'_>, mut client: Link, error: &[u8], session: &Session<'_, Own>) {
-    session.note_command();
+async fn end_tls_attempt(
+    tls: TlsAttempt<'_>,
+    mut client: RelaySocket,
+    error: &[u8],
+    session: &RelaySession<'_, OwnQueryResult>,
+) {
+    session.report_command_line();
     let _client_has_left = client.send(error).await;
     close(client.stream).await;
     let outcome = match refusal(&error[HEADER..]) {
-        Some(refusal) if !tls.falls_back().await => Outcome::Refused(session.port.refused(refusal, true)),
-        _ => Outcome::NoSession,
+        Some(refusal) if !tls.falls_back().await => {
+            RequestOutcome::Refused(session.port.refused(refusal, true))
+        }
+        _ => RequestOutcome::NoSession,
     };
     session.finish(outcome);
     session.close(None);
 }
 
-impl Dialect for Postgres {
-    type Note = Own;
+impl RelayProtocol for PostgresRelay {
+    type Meta = OwnQueryResult;
 
-    async fn requests(&self, messages: &mut OneWay, session: &Session<'_, Own>) -> Result<(), Broken> {
-        let mut batches = Batches::default();
+    async fn relay_requests(
+        &self,
+        messages: &mut RelayDirection,
+        session: &RelaySession<'_, OwnQueryResult>,
+    ) -> Result<(), BrokenSide> {
+        let mut batches = PostgresRequestTracker::default();
         if !self.has_token {
             let term = &session.port.term;
-            messages.settle(term);
+            messages.resolve_token_on_receive(term);
             let needs_token = |kind| term.presented().is_some() && b"QPBEF".contains(&kind);
             let has_more = pass_requests(messages, &mut batches, session, needs_token).await?;
             let Some(presented) = term.presented().filter(|_| has_more) else {
@@ -114,8 +127,12 @@ impl Dialect for Postgres {
             .map(drop)
     }
 
-    async fn answers(&self, messages: &mut OneWay, session: &Session<'_, Own>) -> Result<(), Broken> {
-        let ended = self.pass_answers(messages, session).await;
+    async fn relay_responses(
+        &self,
+        messages: &mut RelayDirection,
+        session: &RelaySession<'_, OwnQueryResult>,
+    ) -> Result<(), BrokenSide> {
+        let ended = self.pass_responses(messages, session).await;
         // If psql sees the end together with an answer, it drops the rest of its script. Its next statement must count.
         if self.is_psql && session.port.is_strict && !self.awaits_ready.load(Relaxed) {
             let _is_idle = timeout(NEXT_STATEMENT_MAX, session.client_goes_on()).await;
@@ -124,18 +141,22 @@ impl Dialect for Postgres {
     }
 }
 
-impl Postgres {
-    async fn pass_answers(&self, messages: &mut OneWay, session: &Session<'_, Own>) -> Result<(), Broken> {
+impl PostgresRelay {
+    async fn pass_responses(
+        &self,
+        messages: &mut RelayDirection,
+        session: &RelaySession<'_, OwnQueryResult>,
+    ) -> Result<(), BrokenSide> {
         let mut has_failed = false;
         let mut is_rollback = false;
         let mut is_logged_in = false;
         let mut fencing = None;
         let mut is_kept_back = |start: &[u8]| {
-            let is_own = || session.first_note(|own| own.is_some()) == Some(true);
+            let is_own = || session.with_oldest_meta(|own| own.is_some()) == Some(true);
             let is_kept_back = !self.has_token && matches!(start[0], b'C' | b'Z') && is_own();
             match start {
                 [b'S', ..] if let Some([word @ .., 0]) = start[HEADER..].strip_prefix(FENCING_PARAMETER) => {
-                    fencing = Fencing::named(word);
+                    fencing = FencingStatus::named(word);
                 }
                 [b'Z', .., status] => {
                     if !std::mem::replace(&mut is_logged_in, true) {
@@ -148,7 +169,7 @@ impl Postgres {
                     report_ready(*status, is_undone, session);
                 }
                 [b'C', ..] => is_rollback = &start[HEADER..] == b"ROLLBACK\0",
-                [b'T' | b'H', ..] => session.report(Event::AnswerBegan),
+                [b'T' | b'H', ..] => session.report(ConnectionEvent::ResponseBegan),
                 [b'E', ..] => {
                     has_failed = true;
                     self.awaits_ready.fetch_or(!session.is_idle(), Relaxed);
@@ -171,24 +192,24 @@ impl Postgres {
         Ok(())
     }
 
-    fn report_refusal(&self, refusal: Refusal, session: &Session<'_, Own>) {
+    fn report_refusal(&self, refusal: GateRefusal, session: &RelaySession<'_, OwnQueryResult>) {
         if session.is_idle() {
             let what = match self.is_in_transaction.load(Relaxed) {
                 true => "an open transaction",
                 false => "the rest of an idle session",
             };
-            session.expect(Request::new(what.into(), true), None);
+            session.begin_request(JobRequest::new(what.into(), true), None);
         }
-        session.finish(Outcome::Refused(session.port.refused(refusal, true)));
+        session.finish(RequestOutcome::Refused(session.port.refused(refusal, true)));
     }
 
     /// Gives the token to an open session. A transaction may have read before the older writes had settled.
     async fn set_token(
         &self,
-        own: &Presented,
-        messages: &mut OneWay,
-        session: &Session<'_, Own>,
-    ) -> Result<(), Broken> {
+        own: &PresentedTokens,
+        messages: &mut RelayDirection,
+        session: &RelaySession<'_, OwnQueryResult>,
+    ) -> Result<(), BrokenSide> {
         if self.is_in_transaction.load(Relaxed) || !session.is_idle() {
             return Err(session.outdated("it is in a transaction"));
         }
@@ -196,26 +217,29 @@ impl Postgres {
         let lock = own.name().map(|name| format!("SET fencegate.lock = '{name}'; "));
         let name = session.port.token_name(TOKEN).replace('.', "\".\"");
         let query = format!("{}SET \"{name}\" = '{}'\0", lock.unwrap_or_default(), own.token());
-        let (tell, succeeded) = oneshot::channel();
-        let set = Request::new("a statement".into(), true);
-        session.expect(set.with(Effect::Prelude, self.database.clone()), Some(tell));
+        let (sender, succeeded) = oneshot::channel();
+        let set = JobRequest::new("a statement".into(), true);
+        session.begin_request(
+            set.with(RequestEffect::SetupRequest, self.database.clone()),
+            Some(sender),
+        );
         messages.send(&message(b'Q', query.as_bytes())).await?;
         match succeeded.await {
             Ok(true) => Ok(()),
             Ok(false) => Err(session.outdated("it can't take a token")),
             // The gate ends the session, and the client gets its error.
-            Err(_) => Err(Broken::Receiver),
+            Err(_) => Err(BrokenSide::Receiver),
         }
     }
 }
 
 /// Reports and forwards messages up to one at whose kind it `stops`. False if the client ends its side before.
 async fn pass_requests(
-    messages: &mut OneWay,
-    batches: &mut Batches,
-    session: &Session<'_, Own>,
+    messages: &mut RelayDirection,
+    batches: &mut PostgresRequestTracker,
+    session: &RelaySession<'_, OwnQueryResult>,
     stops: impl Fn(u8) -> bool,
-) -> Result<bool, Broken> {
+) -> Result<bool, BrokenSide> {
     let start_max = sql::start_max(session.port.is_strict);
     loop {
         let mut is_long = false;
@@ -238,18 +262,18 @@ async fn pass_requests(
 }
 
 /// The oldest request has its whole answer. `is_undone` after an error or a rollback.
-fn report_ready(status: u8, is_undone: bool, session: &Session<'_, Own>) {
+fn report_ready(status: u8, is_undone: bool, session: &RelaySession<'_, OwnQueryResult>) {
     if session.is_idle() {
         return;
     }
     let outcome = match status {
-        _ if is_undone => Outcome::Declined,
-        b'I' => Outcome::Done,
-        _ => Outcome::Uncommitted,
+        _ if is_undone => RequestOutcome::Declined,
+        b'I' => RequestOutcome::Done,
+        _ => RequestOutcome::Uncommitted,
     };
     let own = session.finish(outcome).flatten();
     if is_undone && status == b'I' {
-        session.report(Event::RolledBack);
+        session.report(ConnectionEvent::RolledBack);
     }
     if let Some(own) = own {
         let _has_left = own.send(!is_undone);
@@ -257,13 +281,13 @@ fn report_ready(status: u8, is_undone: bool, session: &Session<'_, Own>) {
 }
 
 /// `error` is the store's own.
-fn outcome_of_login(error: &[u8]) -> Outcome {
+fn outcome_of_login(error: &[u8]) -> RequestOutcome {
     match is_unavailable(error) {
-        true => Outcome::Failed(Failure::new(
+        true => RequestOutcome::Failed(RequestFailure::new(
             RefusalKind::Unreachable,
             "the store starts or stops",
         )),
-        false => Outcome::NoSession,
+        false => RequestOutcome::NoSession,
     }
 }
 
@@ -278,25 +302,28 @@ fn len_of(bytes: &[u8]) -> Option<usize> {
 }
 
 /// The reason and the detail, if the gate has sent this error. SQL can raise any code and text, but not as FATAL.
-fn refusal(fields: &[u8]) -> Option<Refusal> {
+fn refusal(fields: &[u8]) -> Option<GateRefusal> {
     let field = |kind: u8| {
         fields
             .split(|byte| *byte == 0)
             .find_map(|field| field.strip_prefix(&[kind]))
     };
     let message = field(b'M').filter(|_| field(b'V') == Some(b"FATAL"))?;
-    Refusal::in_sql_error(&String::from_utf8_lossy(message))
+    GateRefusal::in_sql_error(&String::from_utf8_lossy(message))
 }
 
 /// Connects to the gate, and sends the client's startup packet or its cancel request.
-async fn open(client: &mut Link, session: &Session<'_, Own>) -> Result<Opened, NotOpened> {
+async fn open(
+    client: &mut RelaySocket,
+    session: &RelaySession<'_, OwnQueryResult>,
+) -> Result<OpenedPostgresRelay, RelayOpenError> {
     let len = first_packet_len(client.peek(4).await.map_err(client_left)?)?;
     let packet = client.take(len).await.map_err(client_left)?;
     match FirstPacket::parse(&packet)? {
-        FirstPacket::Gss | FirstPacket::Ssl => Err(Malformed("the connection has TLS already").into()),
-        FirstPacket::Cancel => Ok(Opened {
+        FirstPacket::Gss | FirstPacket::Ssl => Err(MalformedError("the connection has TLS already").into()),
+        FirstPacket::Cancel => Ok(OpenedPostgresRelay {
             gate: cancel(&packet, session.port).await?,
-            dialect: Postgres::default(),
+            protocol: PostgresRelay::default(),
             uses_sasl: false,
         }),
         FirstPacket::Startup(startup) => log_in(startup, client, session).await,
@@ -304,30 +331,30 @@ async fn open(client: &mut Link, session: &Session<'_, Own>) -> Result<Opened, N
 }
 
 /// Only the gate with this session knows the key. Each one closes the connection.
-async fn cancel(packet: &[u8], port: &Port) -> Result<Link, NotOpened> {
-    let (last, others) = port.gate.places.split_last().expect("a URL has a host");
+async fn cancel(packet: &[u8], port: &LocalPort) -> Result<RelaySocket, RelayOpenError> {
+    let (last, others) = port.gate.hosts.split_last().expect("a URL has a host");
     for place in others {
         let cancel = async { connect(place, packet).await?.take(1).await };
         let _closed = timeout(HOST_MAX, cancel).await;
     }
     match connect(last, packet).await {
-        Err(_) if !others.is_empty() => Err(NotOpened::ClientLeft),
+        Err(_) if !others.is_empty() => Err(RelayOpenError::ClientLeft),
         gate => Ok(gate?),
     }
 }
 
 async fn log_in(
-    mut startup: Startup,
-    client: &mut Link,
-    session: &Session<'_, Own>,
-) -> Result<Opened, NotOpened> {
+    mut startup: StartupMessage,
+    client: &mut RelaySocket,
+    session: &RelaySession<'_, OwnQueryResult>,
+) -> Result<OpenedPostgresRelay, RelayOpenError> {
     let port = session.port;
-    let database = Target::named(startup.database());
-    session.report(Event::LogsIn {
+    let database = JobRequestTarget::named(startup.database());
+    session.report(ConnectionEvent::LogsIn {
         database: database.clone(),
         effect: effect_of_login(&startup),
     });
-    let presented = port.term.settle().await?;
+    let presented = port.term.resolve_token().await?;
     // Gates before version 0.3 refuse a login with other names that begin with `fencegate.`.
     let changes = login::changes((port, presented), TOKEN, "fencing.", &startup.settings());
     for name in &changes.removed {
@@ -340,37 +367,41 @@ async fn log_in(
         .settings()
         .contains(&(b"application_name".into(), b"psql".into()));
     let startup = startup.to_bytes();
-    let (last, others) = port.gate.places.split_last().expect("a URL has a host");
+    let (last, others) = port.gate.hosts.split_last().expect("a URL has a host");
     let attempt = || first_that_serves(others, last, &startup);
-    let mut gate = port.reach(|| client.has_left(), attempt).await?;
+    let mut gate = port.connect_with_retries(|| client.has_left(), attempt).await?;
     let uses_sasl = hide_channel_binding(client, &mut gate).await?;
-    let dialect = Postgres {
+    let protocol = PostgresRelay {
         has_token: presented.is_some(),
         is_psql,
         database: Some(database),
-        ..Postgres::default()
+        ..PostgresRelay::default()
     };
-    Ok(Opened {
+    Ok(OpenedPostgresRelay {
         gate,
-        dialect,
+        protocol,
         uses_sasl,
     })
 }
 
-fn effect_of_login(startup: &Startup) -> Effect {
+fn effect_of_login(startup: &StartupMessage) -> RequestEffect {
     let never_writes = startup.settings().iter().any(|(name, value)| {
         name == b"application_name" && matches!(&value[..], b"pg_isready" | b"pg_dump" | b"pg_dumpall")
             || name == QUESTION_OPTION.as_bytes()
     });
     if never_writes {
-        Effect::None
+        RequestEffect::None
     } else {
-        Effect::Prelude
+        RequestEffect::SetupRequest
     }
 }
 
 /// Tries the gates in their order. As libpq does, it leaves one that can't take a session now.
-async fn first_that_serves(others: &[Place], last: &Place, startup: &[u8]) -> io::Result<Link> {
+async fn first_that_serves(
+    others: &[EndpointHost],
+    last: &EndpointHost,
+    startup: &[u8],
+) -> io::Result<RelaySocket> {
     for place in others {
         let served = async {
             let mut gate = connect(place, startup).await.ok()?;
@@ -387,18 +418,18 @@ async fn first_that_serves(others: &[Place], last: &Place, startup: &[u8]) -> io
     Ok(gate)
 }
 
-async fn connect(place: &Place, first_packet: &[u8]) -> io::Result<Link> {
-    let mut gate = Link::new(place.connect().await?);
-    if place.tls_mode != Mode::Disable {
+async fn connect(place: &EndpointHost, first_packet: &[u8]) -> io::Result<RelaySocket> {
+    let mut gate = RelaySocket::new(place.connect().await?);
+    if place.tls_mode != DatabaseTlsMode::Disable {
         gate.send(&SSL_REQUEST).await?;
-        let answer = gate.peek(1).await?[0];
+        let response = gate.peek(1).await?[0];
         // A gate that is full sends its error at once.
-        if !place.uses_tls(answer == b'S')? && answer == b'E' {
+        if !place.uses_tls(response == b'S')? && response == b'E' {
             return Ok(gate);
         }
         gate.take(1).await?;
-        if answer == b'S' {
-            gate = Link::new(place.start_tls(gate.stream).await?);
+        if response == b'S' {
+            gate = RelaySocket::new(place.start_tls(gate.stream).await?);
         }
     }
     gate.send(first_packet).await?;

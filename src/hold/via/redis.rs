@@ -16,34 +16,38 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use self::commands::{ASK_FOR_OUTAGES, Commands, Kind, Note, describe, presentation};
-use self::replies::Reader;
-use self::series::Finder;
-use self::words::Command;
-use super::one_way::{BUF_BYTES, Broken, OneWay};
-use super::opening::{Link, NotOpened};
-use super::relay::{Dialect, relay};
-use super::session::Session;
-use super::{Port, Purpose, TLS_HANDSHAKE};
-use crate::hold::presented::Presented;
-use crate::hold::verdict::{Event, Part, Request};
-use crate::wire::resp::{Read, Requests};
+use self::commands::{
+    ASK_FOR_OUTAGES, RedisCommandKind, RedisCommandMeta, RedisCommandTracker, describe, token_commands,
+};
+use self::replies::RedisReplyTracker;
+use self::series::SeriesFinder;
+use self::words::JobRedisCommand;
+use super::direction::{BUF_BYTES, BrokenSide, RelayDirection};
+use super::opening::{RelayOpenError, RelaySocket};
+use super::relay::{RelayProtocol, relay};
+use super::session::RelaySession;
+use super::{LocalPort, PortPurpose, TLS_HANDSHAKE};
+use crate::hold::presented::PresentedTokens;
+use crate::hold::verdict::{ConnectionEvent, JobRequest, WritePart};
+use crate::wire::resp::{CommandParser, CommandStatus};
 use crate::wire::steps::WHOLE_MAX;
 
-struct Redis<'p> {
+struct RedisRelay<'p> {
     /// The token that the gate has got at the start.
-    presented: Option<&'p Presented>,
+    presented: Option<&'p PresentedTokens>,
 }
 
-pub(super) async fn serve(mut client: Link, port: &Port) {
-    let session = Session::open(port, client.stream.peer_address());
+pub(super) async fn serve(mut client: RelaySocket, port: &LocalPort) {
+    let session = RelaySession::open(port, client.stream.peer_address());
     let began = port.reporter.now();
     let presented = port.term.presented();
-    let reached = port.reach(|| client.has_left(), || open(port, presented)).await;
-    match reached.map_err(NotOpened::from) {
+    let reached = port
+        .connect_with_retries(|| client.has_left(), || open(port, presented))
+        .await;
+    match reached.map_err(RelayOpenError::from) {
         Ok(gate) => {
-            session.report(Event::Delayed(port.reporter.now().since(began)));
-            relay(&Redis { presented }, &session, client, gate).await;
+            session.report(ConnectionEvent::Delayed(port.reporter.now().since(began)));
+            relay(&RedisRelay { presented }, &session, client, gate).await;
         }
         Err(why) => {
             if port.is_strict
@@ -64,17 +68,17 @@ pub(super) async fn serve(mut client: Link, port: &Port) {
 
 /// Connects and sends the token. The gate's push shows that it has taken the connection. Until then the client's
 /// commands stay here, so that a connection which is closed at once can be tried again.
-async fn open(port: &Port, presented: Option<&Presented>) -> io::Result<Link> {
-    let mut gate = Link::new(port.gate.places[0].connect().await?);
-    if port.purpose == Purpose::FromReply {
+async fn open(port: &LocalPort, presented: Option<&PresentedTokens>) -> io::Result<RelaySocket> {
+    let mut gate = RelaySocket::new(port.gate.hosts[0].connect().await?);
+    if port.purpose == PortPurpose::FromReply {
         cluster::check_gate(&mut gate).await?;
     }
     match presented {
-        Some(presented) => gate.send(presentation(presented).as_bytes()).await?,
+        Some(presented) => gate.send(token_commands(presented).as_bytes()).await?,
         None if port.is_own() => gate.send(ASK_FOR_OUTAGES.as_bytes()).await?,
         None => {}
     }
-    let expects_push = presented.is_some() && !port.reporter.judge().contact(port.id).has_gap();
+    let expects_push = presented.is_some() && !port.reporter.judge().gate(port.id).has_gap();
     if expects_push && let Ok(Err(error)) = timeout(PUSH_MAX, gate.peek(1)).await {
         return Err(error);
     }
@@ -82,12 +86,19 @@ async fn open(port: &Port, presented: Option<&Presented>) -> io::Result<Link> {
 }
 
 /// Reports the first commands of a connection that has not reached the gate.
-fn expect_unsent(mut bytes: &[u8], session: &Session<'_, Note>) {
-    let mut requests = Requests::default();
-    let mut commands = Commands::default();
-    session.expect(Request::prelude("a connection"), Note::default());
-    while let Ok(Read::Command(len)) = requests.read(bytes) {
-        commands.forward(&Command::found(&requests, bytes, len), &mut Vec::new(), session);
+fn expect_unsent(mut bytes: &[u8], session: &RelaySession<'_, RedisCommandMeta>) {
+    let mut requests = CommandParser::default();
+    let mut commands = RedisCommandTracker::default();
+    session.begin_request(
+        JobRequest::setup_request("a connection"),
+        RedisCommandMeta::default(),
+    );
+    while let Ok(CommandStatus::Command(len)) = requests.read(bytes) {
+        commands.forward(
+            &JobRedisCommand::found(&requests, bytes, len),
+            &mut Vec::new(),
+            session,
+        );
         bytes = &bytes[len..];
     }
     // The start of a large command.
@@ -95,7 +106,7 @@ fn expect_unsent(mut bytes: &[u8], session: &Session<'_, Note>) {
         && let Ok(passed) = requests.pass(bytes)
     {
         commands.forward(
-            &Command::found(&requests, bytes, passed.len),
+            &JobRedisCommand::found(&requests, bytes, passed.len),
             &mut Vec::new(),
             session,
         );
@@ -103,11 +114,11 @@ fn expect_unsent(mut bytes: &[u8], session: &Session<'_, Note>) {
 }
 
 /// The first write among the commands of a client that has left.
-pub(super) async fn unread_write(client: &mut Link) -> Option<String> {
+pub(super) async fn unread_write(client: &mut RelaySocket) -> Option<String> {
     let mut bytes = client.remains().await;
-    let mut requests = Requests::default();
+    let mut requests = CommandParser::default();
     while !bytes.is_empty() {
-        let Ok(Read::Command(len) | Read::Nothing(len)) = requests.read(bytes) else {
+        let Ok(CommandStatus::Command(len) | CommandStatus::Nothing(len)) = requests.read(bytes) else {
             return Some("a command".into());
         };
         let words: Vec<&[u8]> = requests.words(bytes).collect();
@@ -119,17 +130,21 @@ pub(super) async fn unread_write(client: &mut Link) -> Option<String> {
     None
 }
 
-impl Dialect for Redis<'_> {
-    type Note = Note;
+impl RelayProtocol for RedisRelay<'_> {
+    type Meta = RedisCommandMeta;
 
-    async fn requests(&self, client: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
-        let mut requests = Requests::default();
-        let mut commands = Commands::after(self.presented);
-        let (mut finder, mut out) = (Finder::default(), Vec::new());
-        client.settle(&session.port.term);
+    async fn relay_requests(
+        &self,
+        client: &mut RelayDirection,
+        session: &RelaySession<'_, RedisCommandMeta>,
+    ) -> Result<(), BrokenSide> {
+        let mut requests = CommandParser::default();
+        let mut commands = RedisCommandTracker::after(self.presented);
+        let (mut finder, mut out) = (SeriesFinder::default(), Vec::new());
+        client.resolve_token_on_receive(&session.port.term);
         if client.fill(1).await? && client.received[0] == TLS_HANDSHAKE {
             session.port.warn_of_tls("a client begins with TLS");
-            return Err(Broken::ByHold);
+            return Err(BrokenSide::ByHold);
         }
         loop {
             let mut at = 0;
@@ -138,10 +153,10 @@ impl Dialect for Redis<'_> {
                     && let len @ 1.. = finder.forward(&client.received[at..], &commands, &mut out, session)
                 {
                     // The parser may have seen the start of the first command.
-                    (requests, at) = (Requests::default(), at + len);
+                    (requests, at) = (CommandParser::default(), at + len);
                     continue;
                 }
-                match take(
+                match take_command(
                     &mut requests,
                     &mut commands,
                     &client.received[at..],
@@ -154,11 +169,11 @@ impl Dialect for Redis<'_> {
             };
             client.received.drain(..at);
             if !is_readable {
-                let note = Note {
-                    kind: Kind::Unreadable,
-                    ..Note::default()
+                let meta = RedisCommandMeta {
+                    kind: RedisCommandKind::Unreadable,
+                    ..RedisCommandMeta::default()
                 };
-                session.expect_unreadable("a command that is malformed or too large", note);
+                session.begin_unreadable_request("a command that is malformed or too large", meta);
             }
             client.send(&out).await?;
             out.clear();
@@ -172,57 +187,63 @@ impl Dialect for Redis<'_> {
         }
     }
 
-    async fn answers(&self, gate: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
-        let mut reader = Reader::default();
+    async fn relay_responses(
+        &self,
+        gate: &mut RelayDirection,
+        session: &RelaySession<'_, RedisCommandMeta>,
+    ) -> Result<(), BrokenSide> {
+        let mut reader = RedisReplyTracker::default();
         while gate.receive().await? {
             let mut out = Vec::new();
             let at = reader.read(&gate.received, &mut out, session);
-            let at = at.map_err(|_too_large| Broken::Sender)?;
+            let at = at.map_err(|_too_large| BrokenSide::Sender)?;
             gate.received.drain(..at);
             gate.send(&out).await?;
-            if reader.is_lost() {
+            if reader.is_desynchronized() {
                 return gate.pass_all().await;
             }
         }
-        session.note_end_of_gate();
+        session.report_end_of_gate();
         Ok(())
     }
 }
 
 /// Moves a command, or a part of a large one, from `received` to `out`. Returns how many bytes it has taken, or
 /// `None` if the command is malformed.
-fn take(
-    requests: &mut Requests,
-    commands: &mut Commands,
+fn take_command(
+    requests: &mut CommandParser,
+    commands: &mut RedisCommandTracker,
     received: &[u8],
     out: &mut Vec<u8>,
-    session: &Session<'_, Note>,
-) -> Result<Option<usize>, Broken> {
+    session: &RelaySession<'_, RedisCommandMeta>,
+) -> Result<Option<usize>, BrokenSide> {
     let len = match requests.read(received) {
-        Ok(Read::Nothing(len)) => return Ok(Some(len)),
-        Ok(Read::Command(len)) => Some(len),
-        Ok(Read::More) if requests.is_passing() => {
+        Ok(CommandStatus::Nothing(len)) => return Ok(Some(len)),
+        Ok(CommandStatus::Command(len)) => Some(len),
+        Ok(CommandStatus::More) if requests.is_passing() => {
             let Ok(passed) = requests.pass(received) else {
                 return Ok(None);
             };
-            session.report_part(Part::Data(&received[..passed.len]));
+            session.report_part(WritePart::Data(&received[..passed.len]));
             if passed.ends {
-                session.report_part(Part::End);
+                session.report_part(WritePart::End);
             }
             out.extend_from_slice(&received[..passed.len]);
             return Ok(Some(passed.len));
         }
         // A large command is forwarded in parts, so that it needs no large buffer.
-        Ok(Read::More) if received.len() > kept_max(requests, received) && requests.known().is_some() => {
+        Ok(CommandStatus::More)
+            if received.len() > kept_max(requests, received) && requests.known().is_some() =>
+        {
             requests.pass(received).ok().map(|passed| passed.len)
         }
-        Ok(Read::More) => return Ok(Some(0)),
+        Ok(CommandStatus::More) => return Ok(Some(0)),
         Err(_) => None,
     };
     let Some(len) = len else {
         return Ok(None);
     };
-    let command = Command::found(requests, received, len);
+    let command = JobRedisCommand::found(requests, received, len);
     if let Some(presented) = session
         .port
         .term
@@ -239,7 +260,7 @@ fn take(
 }
 
 /// How much of a command is kept before its start is forwarded. A script must be whole, because its hash names it.
-fn kept_max(requests: &Requests, received: &[u8]) -> usize {
+fn kept_max(requests: &CommandParser, received: &[u8]) -> usize {
     let is_eval = requests
         .word(received, 0)
         .is_some_and(|name| name.eq_ignore_ascii_case(b"EVAL"));

@@ -1,35 +1,38 @@
-//! Passes the events of all local ports to the one [`Judge`], with the time.
+//! Passes the events of all local ports to the one [`JobJudge`], with the time.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::Port;
-use super::http::WritingReads;
+use super::LocalPort;
+use super::http::KnownWritingReads;
 use crate::base::{Clock, Moment};
-use crate::hold::verdict::{ConnectionId, Event, Judge, Outcome, PortEvent, Refused, Request, Warning};
-use crate::report::Refusal;
-use crate::wire::report::Fencing;
+use crate::hold::verdict::{
+    ConnectionEvent, JobConnectionId, JobJudge, JobRequest, JobWarning, PortEvent, RefusalWithHint,
+    RequestOutcome,
+};
+use crate::report::GateRefusal;
+use crate::wire::report::FencingStatus;
 
-pub(super) struct Reporter {
-    judge: Mutex<Judge>,
+pub(super) struct EventReporter {
+    judge: Mutex<JobJudge>,
     clock: Clock,
     connections: AtomicU64,
-    pub(super) writing_reads: WritingReads,
+    pub(super) writing_reads: KnownWritingReads,
 }
 
-impl Reporter {
-    pub(super) fn new(judge: Judge) -> Reporter {
-        Reporter {
+impl EventReporter {
+    pub(super) fn new(judge: JobJudge) -> EventReporter {
+        EventReporter {
             judge: Mutex::new(judge),
             clock: Clock::new(),
             connections: AtomicU64::new(0),
-            writing_reads: WritingReads::default(),
+            writing_reads: KnownWritingReads::default(),
         }
     }
 
-    pub(super) fn judge(&self) -> MutexGuard<'_, Judge> {
+    pub(super) fn judge(&self) -> MutexGuard<'_, JobJudge> {
         self.judge.lock()
     }
 
@@ -38,9 +41,9 @@ impl Reporter {
     }
 }
 
-impl Port {
-    pub(super) fn new_connection(&self) -> ConnectionId {
-        ConnectionId {
+impl LocalPort {
+    pub(super) fn new_connection(&self) -> JobConnectionId {
+        JobConnectionId {
             port: self.id,
             serial: self.reporter.connections.fetch_add(1, Relaxed),
         }
@@ -50,25 +53,28 @@ impl Port {
         let warning = self
             .reporter
             .judge()
-            .note_at_port(self.id, event, self.reporter.now());
+            .record_at_port(self.id, event, self.reporter.now());
         self.show(warning);
     }
 
-    pub(super) fn report_on(&self, connection: ConnectionId, event: Event) {
-        let warning = self.reporter.judge().note(connection, event, self.reporter.now());
+    pub(super) fn report_on(&self, connection: JobConnectionId, event: ConnectionEvent) {
+        let warning = self
+            .reporter
+            .judge()
+            .record(connection, event, self.reporter.now());
         self.show(warning);
     }
 
     /// Reports a connection that has no session, and its only request.
-    pub(super) fn report_ended(&self, request: Request, outcome: Outcome) {
+    pub(super) fn report_ended(&self, request: JobRequest, outcome: RequestOutcome) {
         let connection = self.new_connection();
-        self.report_on(connection, Event::Sent(request));
-        self.report_on(connection, Event::Finished(outcome));
-        self.report_on(connection, Event::Closed(None));
+        self.report_on(connection, ConnectionEvent::Sent(request));
+        self.report_on(connection, ConnectionEvent::Finished(outcome));
+        self.report_on(connection, ConnectionEvent::Closed(None));
     }
 
     /// A request has passed. `fencing` is what its answer says, if that is a gate's.
-    pub(super) fn report_fencing(&self, what: impl Into<String>, fencing: Option<Fencing>) {
+    pub(super) fn report_fencing(&self, what: impl Into<String>, fencing: Option<FencingStatus>) {
         self.report(PortEvent::Passed {
             what: what.into(),
             fencing,
@@ -77,9 +83,9 @@ impl Port {
     }
 
     /// Adds the cure to a refusal.
-    pub(super) fn refused(&self, refusal: Refusal, counts_for_reads: bool) -> Refused {
-        Refused {
-            cure: self.term.cure(&refusal.cause_first()),
+    pub(super) fn refused(&self, refusal: GateRefusal, counts_for_reads: bool) -> RefusalWithHint {
+        RefusalWithHint {
+            hint: self.term.hint(&refusal.cause_first()),
             refusal,
             counts_for_reads,
         }
@@ -87,11 +93,11 @@ impl Port {
 
     /// Whether no answer has shown what is at the gate's address.
     pub(super) fn is_gate_unknown(&self) -> bool {
-        self.reporter.judge().contact(self.id).is_unknown()
+        self.reporter.judge().gate(self.id).is_unknown()
     }
 
-    fn show(&self, warning: Option<Warning>) {
-        if let Some(Warning { start, rest }) = warning {
+    fn show(&self, warning: Option<JobWarning>) {
+        if let Some(JobWarning { start, rest }) = warning {
             self.warnings.once(&start, &rest);
         }
     }

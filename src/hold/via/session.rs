@@ -7,171 +7,171 @@ use std::task::Poll;
 
 use parking_lot::Mutex;
 
-use super::one_way::Broken;
-use super::{Port, peer};
+use super::direction::BrokenSide;
+use super::{LocalPort, peer};
 use crate::hold::verdict::{
-    Connection, ConnectionId, Effect, End, Event, Failure, Fingerprint, Outcome, Part, PortEvent, Request,
-    Series,
+    ConnectionEvent, ConnectionTracker, JobConnectionId, JobRequest, PortEvent, RelayEnd, RequestEffect,
+    RequestFailure, RequestOutcome, RequestSeries, WriteFingerprint, WritePart,
 };
 
 /// `N` is what the reader of an answer has to know about its request.
-pub(super) struct Session<'p, N> {
-    pub(super) port: &'p Port,
-    id: ConnectionId,
+pub(super) struct RelaySession<'p, N> {
+    pub(super) port: &'p LocalPort,
+    id: JobConnectionId,
     /// Its address, until `hold` has looked for its command line. Plain TCP needs none.
     client: Mutex<Option<SocketAddr>>,
     /// The oldest first. The judge has the requests themselves.
-    notes: Mutex<VecDeque<N>>,
+    metas: Mutex<VecDeque<N>>,
 }
 
-impl<'p, N> Session<'p, N> {
-    /// Call [`Session::close`] at the end. Until then, the judge keeps the connection.
-    pub(super) fn open(port: &'p Port, client: Option<SocketAddr>) -> Self {
-        let session = Session {
+impl<'p, N> RelaySession<'p, N> {
+    /// Call [`RelaySession::close`] at the end. Until then, the judge keeps the connection.
+    pub(super) fn open(port: &'p LocalPort, client: Option<SocketAddr>) -> Self {
+        let session = RelaySession {
             port,
             id: port.new_connection(),
             client: Mutex::new(client),
-            notes: Mutex::default(),
+            metas: Mutex::default(),
         };
-        session.report(Event::Opened);
+        session.report(ConnectionEvent::Opened);
         session
     }
 
     /// For the events that neither add nor end a request.
-    pub(super) fn report(&self, event: Event) {
+    pub(super) fn report(&self, event: ConnectionEvent) {
         self.prepare_for(&event);
         self.port.report_on(self.id, event);
     }
 
-    fn prepare_for(&self, event: &Event) {
+    fn prepare_for(&self, event: &ConnectionEvent) {
         let wants_command = self.port.reporter.judge().wants_command(self.id, event);
         if wants_command {
-            self.note_command();
+            self.report_command_line();
         }
     }
 
     /// Tells the judge the client's command line, which only `--strict` needs.
-    pub(super) fn note_command(&self) {
+    pub(super) fn report_command_line(&self) {
         let client = self.client.lock().take().filter(|_| self.port.is_strict);
         // This may search the open files of all the job's processes.
         if let Some(line) = client.and_then(|client| peer::command_line(client, self.port.id.number)) {
             self.port
-                .report_on(self.id, Event::Command(Fingerprint::of(line)));
+                .report_on(self.id, ConnectionEvent::Command(WriteFingerprint::of(line)));
         }
     }
 
     /// Reports a part of a write, before it is sent.
-    pub(super) fn report_part(&self, part: Part<'_>) {
+    pub(super) fn report_part(&self, part: WritePart<'_>) {
         if self.port.is_strict {
             let reporter = &self.port.reporter;
-            reporter.judge().note_part(self.id, part, reporter.now());
+            reporter.judge().record_part(self.id, part, reporter.now());
         }
     }
 
     /// Reports bytes that `hold` can't read as a request. They may be a write, and no other one repeats it.
-    pub(super) fn expect_unreadable(&self, what: &str, note: N) {
-        let effect = Effect::Unknown(self.fingerprint());
-        self.expect(Request::new(what.into(), false).with(effect, None), note);
+    pub(super) fn begin_unreadable_request(&self, what: &str, meta: N) {
+        let effect = RequestEffect::Unknown(self.fingerprint());
+        self.begin_request(JobRequest::new(what.into(), false).with(effect, None), meta);
     }
 
     /// No other connection has the same.
-    pub(super) fn fingerprint(&self) -> Fingerprint {
-        Fingerprint::of(self.id.serial)
+    pub(super) fn fingerprint(&self) -> WriteFingerprint {
+        WriteFingerprint::of(self.id.serial)
     }
 
     /// Ends a session that has not reached the gate.
-    pub(super) fn fail_all(&self, failure: &Failure) {
+    pub(super) fn fail_all(&self, failure: &RequestFailure) {
         while !self.is_idle() {
-            self.finish(Outcome::Failed(failure.clone()));
+            self.finish(RequestOutcome::Failed(failure.clone()));
         }
         self.close(None);
     }
 
     /// The gate has ended its side. In Redis and MySQL, that may be its only sign of an outage.
-    pub(super) fn note_end_of_gate(&self) {
-        let waits = |own: &Connection| {
+    pub(super) fn report_end_of_gate(&self) {
+        let waits = |own: &ConnectionTracker| {
             !own.has_client_ended()
                 && own
                     .oldest()
-                    .is_some_and(|sent| sent.request.effect != Effect::None)
+                    .is_some_and(|sent| sent.request.effect != RequestEffect::None)
         };
-        if self.judged(waits) == Some(true) {
+        if self.with_tracker(waits) == Some(true) {
             self.port.report(PortEvent::Disconnected);
         }
     }
 
     /// Reports a request, before it is sent.
-    pub(super) fn expect(&self, request: Request, note: N) {
-        self.notes.lock().push_back(note);
-        self.report(Event::Sent(request));
+    pub(super) fn begin_request(&self, request: JobRequest, meta: N) {
+        self.metas.lock().push_back(meta);
+        self.report(ConnectionEvent::Sent(request));
     }
 
     /// The same for many requests, each with its note.
-    pub(super) fn expect_series(&self, series: Series, notes: impl Iterator<Item = N>) {
-        self.notes.lock().extend(notes);
+    pub(super) fn begin_series(&self, series: RequestSeries, metas: impl Iterator<Item = N>) {
+        self.metas.lock().extend(metas);
         let reporter = &self.port.reporter;
-        reporter.judge().note_series(self.id, series, reporter.now());
+        reporter.judge().record_series(self.id, series, reporter.now());
     }
 
-    /// Reports [`Outcome::Done`] for the oldest requests, as long as `is_done` is true for their notes.
+    /// Reports [`RequestOutcome::Done`] for the oldest requests, as long as `is_done` is true for their notes.
     pub(super) fn finish_while(&self, mut is_done: impl FnMut(&N) -> bool) {
-        let mut notes = self.notes.lock();
-        let count = notes.iter().take_while(|note| is_done(note)).count();
-        notes.drain(..count);
-        drop(notes);
+        let mut metas = self.metas.lock();
+        let count = metas.iter().take_while(|meta| is_done(meta)).count();
+        metas.drain(..count);
+        drop(metas);
         if count > 0 {
-            self.prepare_for(&Event::Finished(Outcome::Done));
+            self.prepare_for(&ConnectionEvent::Finished(RequestOutcome::Done));
             let reporter = &self.port.reporter;
-            reporter.judge().note_done(self.id, count, reporter.now());
+            reporter.judge().record_done(self.id, count, reporter.now());
         }
     }
 
     /// Reports how the oldest request has ended, before the client learns it. Returns its note.
-    pub(super) fn finish(&self, outcome: Outcome) -> Option<N> {
-        self.report(Event::Finished(outcome));
-        self.notes.lock().pop_front()
+    pub(super) fn finish(&self, outcome: RequestOutcome) -> Option<N> {
+        self.report(ConnectionEvent::Finished(outcome));
+        self.metas.lock().pop_front()
     }
 
     /// No more answers come.
-    pub(super) fn end_answers(&self, is_broken: bool, is_reset: bool) {
-        self.notes.lock().clear();
-        self.report(Event::GateEnded { is_broken, is_reset });
+    pub(super) fn end_responses(&self, is_broken: bool, is_reset: bool) {
+        self.metas.lock().clear();
+        self.report(ConnectionEvent::GateEnded { is_broken, is_reset });
     }
 
-    pub(super) fn close(&self, end: Option<End>) {
-        self.report(Event::Closed(end));
+    pub(super) fn close(&self, end: Option<RelayEnd>) {
+        self.report(ConnectionEvent::Closed(end));
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.notes.lock().is_empty()
+        self.metas.lock().is_empty()
     }
 
-    pub(super) fn first_note<T>(&self, read: impl FnOnce(&mut N) -> T) -> Option<T> {
-        self.notes.lock().front_mut().map(read)
+    pub(super) fn with_oldest_meta<T>(&self, read: impl FnOnce(&mut N) -> T) -> Option<T> {
+        self.metas.lock().front_mut().map(read)
     }
 
-    pub(super) fn last_note<T>(&self, read: impl FnOnce(&mut N) -> T) -> Option<T> {
-        self.notes.lock().back_mut().map(read)
+    pub(super) fn with_newest_meta<T>(&self, read: impl FnOnce(&mut N) -> T) -> Option<T> {
+        self.metas.lock().back_mut().map(read)
     }
 
     /// Ends when a request is open, or the client has left. The same task reads the requests first, so this needs no waker.
     pub(super) async fn client_goes_on(&self) {
-        poll_fn(
-            |_| match self.is_idle() && self.judged(Connection::has_client_ended) == Some(false) {
+        poll_fn(|_| {
+            match self.is_idle() && self.with_tracker(ConnectionTracker::has_client_ended) == Some(false) {
                 true => Poll::Pending,
                 false => Poll::Ready(()),
-            },
-        )
+            }
+        })
         .await;
     }
 
     /// The name of the oldest request.
-    pub(super) fn first_name(&self) -> Option<String> {
-        self.judged(|connection| Some(connection.oldest()?.request.what.clone()))?
+    pub(super) fn oldest_request_name(&self) -> Option<String> {
+        self.with_tracker(|connection| Some(connection.oldest()?.request.what.clone()))?
     }
 
     /// Reads what the judge knows of this connection. `None` if it is over.
-    pub(super) fn judged<T>(&self, read: impl FnOnce(&Connection) -> T) -> Option<T> {
+    pub(super) fn with_tracker<T>(&self, read: impl FnOnce(&ConnectionTracker) -> T) -> Option<T> {
         self.port.reporter.judge().connection(self.id).map(read)
     }
 
@@ -179,8 +179,8 @@ impl<'p, N> Session<'p, N> {
     pub(super) async fn until_outdated(
         &self,
         has_token: bool,
-        forwarding: impl Future<Output = Result<(), Broken>>,
-    ) -> Result<(), Broken> {
+        forwarding: impl Future<Output = Result<(), BrokenSide>>,
+    ) -> Result<(), BrokenSide> {
         tokio::select! {
             biased;
             () = self.port.term.begun(), if !has_token => Err(self.outdated("its protocol takes a token only at the start")),
@@ -189,11 +189,11 @@ impl<'p, N> Session<'p, N> {
     }
 
     /// Says why a connection that is older than the term has to end.
-    pub(super) fn outdated(&self, why: &str) -> Broken {
+    pub(super) fn outdated(&self, why: &str) -> BrokenSide {
         self.port.warnings.once(
             "a connection from before the command's term is reset",
             &format!(", because {why}. A new one has the token"),
         );
-        Broken::ByHold
+        BrokenSide::ByHold
     }
 }

@@ -2,40 +2,40 @@
 
 use std::collections::HashMap;
 
-use super::one_way::START_BYTES;
-use super::session::Session;
-use crate::hold::verdict::{Digest, Effect, Fingerprint, Part, Request};
-use crate::wire::intent::{Intent, Sql};
+use super::direction::START_BYTES;
+use super::session::RelaySession;
+use crate::hold::verdict::{JobRequest, RequestEffect, StreamHasher, WriteFingerprint, WritePart};
+use crate::wire::intent::{SqlIntent, SqlText};
 use crate::wire::steps::WHOLE_MAX;
 
 #[derive(Clone)]
-pub(super) struct Statement {
+pub(super) struct StatementInfo {
     verb: Option<String>,
-    /// [`Effect::None`] without `--strict`.
-    effect: Effect,
+    /// [`RequestEffect::None`] without `--strict`.
+    effect: RequestEffect,
     /// How many it has, if it is a prepared statement of MySQL.
     pub(super) parameters: usize,
     /// Of the whole text of a write. The caller adds the rest of a long one.
-    pub(super) text: Digest,
+    pub(super) text: StreamHasher,
     /// Of the values that MySQL has got ahead of the next execution.
-    pub(super) long_data: Digest,
+    pub(super) long_data: StreamHasher,
 }
 
 /// The prepared statements of a session, by name or number.
 #[derive(Default)]
-pub(super) struct Prepared(HashMap<Vec<u8>, Statement>);
+pub(super) struct PreparedStatementMap(HashMap<Vec<u8>, StatementInfo>);
 
 /// A statement that writes, without its values.
 #[derive(Clone, Copy)]
 pub(super) struct SqlWrite {
-    head: Fingerprint,
+    head: WriteFingerprint,
     /// The server may ask the client for its data, so the statement alone is not the whole write.
     reads_file: bool,
 }
 
 /// Tells the judge the parts of a session's writes: their statements, values and files.
 #[derive(Default)]
-pub(super) struct WriteParts {
+pub(super) struct SqlWriteReporter {
     /// The latest statement, if it writes.
     latest: Option<SqlWrite>,
     is_open: bool,
@@ -43,7 +43,7 @@ pub(super) struct WriteParts {
 
 impl SqlWrite {
     /// For a write whose text `hold` doesn't have.
-    pub(super) fn of_call(head: Fingerprint) -> SqlWrite {
+    pub(super) fn of_call(head: WriteFingerprint) -> SqlWrite {
         SqlWrite {
             head,
             reads_file: false,
@@ -51,62 +51,62 @@ impl SqlWrite {
     }
 
     /// Tells the judge that the newest request prepares it.
-    pub(super) fn report_prepared<N>(self, session: &Session<'_, N>) {
-        session.report_part(Part::Prepared(self.head));
+    pub(super) fn report_prepared<N>(self, session: &RelaySession<'_, N>) {
+        session.report_part(WritePart::Prepared(self.head));
     }
 }
 
-impl WriteParts {
-    pub(super) fn begin<N>(&mut self, write: Option<SqlWrite>, session: &Session<'_, N>) {
+impl SqlWriteReporter {
+    pub(super) fn begin<N>(&mut self, write: Option<SqlWrite>, session: &RelaySession<'_, N>) {
         self.latest = write;
         self.is_open = write.is_some();
         if let Some(write) = write {
-            session.report_part(Part::Head(write.head));
+            session.report_part(WritePart::Head(write.head));
         }
     }
 
-    pub(super) fn add<N>(&mut self, data: &[u8], session: &Session<'_, N>) {
+    pub(super) fn add<N>(&mut self, data: &[u8], session: &RelaySession<'_, N>) {
         // A later statement of the same text has asked for a file.
         if !self.is_open {
             self.begin(self.latest, session);
         }
         if self.is_open {
-            session.report_part(Part::Data(data));
+            session.report_part(WritePart::Data(data));
         }
     }
 
-    pub(super) fn end_statement<N>(&mut self, session: &Session<'_, N>) {
+    pub(super) fn end_statement<N>(&mut self, session: &RelaySession<'_, N>) {
         if self.latest.is_some_and(|write| !write.reads_file) {
             self.end_file(session);
         }
     }
 
-    pub(super) fn end_file<N>(&mut self, session: &Session<'_, N>) {
+    pub(super) fn end_file<N>(&mut self, session: &RelaySession<'_, N>) {
         if std::mem::take(&mut self.is_open) {
-            session.report_part(Part::End);
+            session.report_part(WritePart::End);
         }
     }
 }
 
-impl Statement {
-    pub(super) fn read(sql: Sql<'_>, is_strict: bool) -> Statement {
-        let fingerprint = || Fingerprint::of_start(sql.text);
+impl StatementInfo {
+    pub(super) fn read(sql: SqlText<'_>, is_strict: bool) -> StatementInfo {
+        let fingerprint = || WriteFingerprint::of_start(sql.text);
         let effect = match is_strict.then(|| sql.intent()) {
-            None | Some(Intent::Nothing) => Effect::None,
-            Some(Intent::Setup) => Effect::Prelude,
-            Some(Intent::Read) => Effect::Read,
-            Some(Intent::Unknown) => Effect::Unknown(fingerprint()),
-            Some(Intent::Write) => Effect::Write(fingerprint()),
+            None | Some(SqlIntent::Nothing) => RequestEffect::None,
+            Some(SqlIntent::Setup) => RequestEffect::SetupRequest,
+            Some(SqlIntent::Read) => RequestEffect::Read,
+            Some(SqlIntent::Unknown) => RequestEffect::Unknown(fingerprint()),
+            Some(SqlIntent::Write) => RequestEffect::Write(fingerprint()),
         };
-        Statement {
+        StatementInfo {
             verb: sql.verb(),
             effect,
             parameters: 0,
             text: effect
                 .fingerprint()
-                .map(|_| Digest::of(sql.text))
+                .map(|_| StreamHasher::of(sql.text))
                 .unwrap_or_default(),
-            long_data: Digest::default(),
+            long_data: StreamHasher::default(),
         }
     }
 
@@ -114,7 +114,7 @@ impl Statement {
     pub(super) fn write(&self) -> Option<SqlWrite> {
         self.effect.fingerprint()?;
         Some(SqlWrite {
-            head: Fingerprint::of((self.text.fingerprint(), self.long_data.fingerprint())),
+            head: WriteFingerprint::of((self.text.fingerprint(), self.long_data.fingerprint())),
             reads_file: self.begins_with("COPY") || self.begins_with("LOAD"),
         })
     }
@@ -124,55 +124,62 @@ impl Statement {
     }
 
     /// The request that runs it.
-    pub(super) fn run(&self) -> Request {
+    pub(super) fn run(&self) -> JobRequest {
         self.request(self.effect)
     }
 
     /// The request that only prepares it.
-    pub(super) fn prepare(&self) -> Request {
-        self.request(self.effect.fingerprint().map_or(self.effect, |_| Effect::Prelude))
+    pub(super) fn prepare(&self) -> JobRequest {
+        self.request(
+            self.effect
+                .fingerprint()
+                .map_or(self.effect, |_| RequestEffect::SetupRequest),
+        )
     }
 
-    fn request(&self, effect: Effect) -> Request {
+    fn request(&self, effect: RequestEffect) -> JobRequest {
         let what = self.verb.as_deref().unwrap_or("a statement");
-        Request::new(what.into(), true).with(effect, None)
+        JobRequest::new(what.into(), true).with(effect, None)
     }
 }
 
-impl Prepared {
-    pub(super) fn keep(&mut self, name: &[u8], statement: Statement) {
+impl PreparedStatementMap {
+    pub(super) fn keep(&mut self, name: &[u8], statement: StatementInfo) {
         if self.0.len() >= PREPARED_MAX {
             self.0.clear();
         }
         self.0.insert(name.to_vec(), statement);
     }
 
-    pub(super) fn get(&self, name: &[u8]) -> Option<&Statement> {
+    pub(super) fn get(&self, name: &[u8]) -> Option<&StatementInfo> {
         self.0.get(name)
     }
 
-    pub(super) fn get_mut(&mut self, name: &[u8]) -> Option<&mut Statement> {
+    pub(super) fn get_mut(&mut self, name: &[u8]) -> Option<&mut StatementInfo> {
         self.0.get_mut(name)
     }
 
     /// An unknown name may mean another statement in each session.
-    pub(super) fn write<N>(&self, name: &[u8], session: &Session<'_, N>) -> Option<SqlWrite> {
+    pub(super) fn write<N>(&self, name: &[u8], session: &RelaySession<'_, N>) -> Option<SqlWrite> {
         match self.get(name) {
             Some(statement) => statement.write(),
-            None => Some(SqlWrite::of_call(Fingerprint::of((name, session.fingerprint())))),
+            None => Some(SqlWrite::of_call(WriteFingerprint::of((
+                name,
+                session.fingerprint(),
+            )))),
         }
     }
 
     /// `values` has at most [`VALUES_BYTES_MAX`].
-    pub(super) fn run(&self, name: &[u8], values: &[u8]) -> Request {
-        let with_values = |statement: Option<Fingerprint>| Fingerprint::of((statement, values));
+    pub(super) fn run(&self, name: &[u8], values: &[u8]) -> JobRequest {
+        let with_values = |statement: Option<WriteFingerprint>| WriteFingerprint::of((statement, values));
         let Some(statement) = self.get(name) else {
-            return Request::new("a prepared statement".into(), true)
-                .with(Effect::Write(with_values(None)), None);
+            return JobRequest::new("a prepared statement".into(), true)
+                .with(RequestEffect::Write(with_values(None)), None);
         };
         statement.request(match statement.effect {
-            Effect::Write(own) => Effect::Write(with_values(Some(own))),
-            Effect::Unknown(own) => Effect::Unknown(with_values(Some(own))),
+            RequestEffect::Write(own) => RequestEffect::Write(with_values(Some(own))),
+            RequestEffect::Unknown(own) => RequestEffect::Unknown(with_values(Some(own))),
             harmless => harmless,
         })
     }

@@ -5,75 +5,86 @@ use std::io;
 
 use tokio::time::{sleep, timeout};
 
-use super::Port;
-use super::one_way::{Broken, OneWay};
-use super::opening::{Link, NotOpened, connect};
-use super::relay::{Dialect, relay};
-use super::session::Session;
-use super::tcp_greeting::{question, refusal_of_host};
-use super::tcp_stream::{self, DYING, session_name};
+use super::LocalPort;
+use super::direction::{BrokenSide, RelayDirection};
+use super::opening::{RelayOpenError, RelaySocket, connect};
+use super::relay::{RelayProtocol, relay};
+use super::session::RelaySession;
+use super::tcp_greeting::{query, refusal_of_host};
+use super::tcp_stream::{self, EXIT_DELAY, session_name};
 use crate::endpoint::Endpoint;
 use crate::hold::SILENT_MAX;
-use crate::hold::presented::Presented;
-use crate::hold::verdict::{Effect, Outcome, Request, Target};
-use crate::report::Report;
+use crate::hold::presented::PresentedTokens;
+use crate::hold::verdict::{JobRequest, JobRequestTarget, RequestEffect, RequestOutcome};
+use crate::report::GateReport;
 
-struct Tcp<'p> {
-    presented: Option<&'p Presented>,
+struct TcpRelay<'p> {
+    presented: Option<&'p PresentedTokens>,
 }
 
 /// Until it is known whether a gate fences the sessions, a second connection asks.
-pub(super) async fn serve(client: Link, port: &Port) {
+pub(super) async fn serve(client: RelaySocket, port: &LocalPort) {
     let session = tcp_stream::open(port);
-    let whole = Request::new(session_name(port), true);
-    session.expect(whole.with(Effect::None, Some(Target::default())), ());
-    let opened = async { Ok::<_, NotOpened>((port.term.settle().await?, connect(port, &client).await?)) };
+    let whole = JobRequest::new(session_name(port), true);
+    session.begin_request(
+        whole.with(RequestEffect::None, Some(JobRequestTarget::default())),
+        (),
+    );
+    let opened =
+        async { Ok::<_, RelayOpenError>((port.term.resolve_token().await?, connect(port, &client).await?)) };
     match opened.await {
         Ok((presented, gate)) => {
-            let tcp = Tcp { presented };
-            tokio::join!(relay(&tcp, &session, client, gate), ask(port));
+            let tcp = TcpRelay { presented };
+            tokio::join!(relay(&tcp, &session, client, gate), query_fencing(port));
             tcp_stream::probe(&session).await;
         }
         Err(why) => {
             session.close(None);
             if let Some(failure) = why.failure(port) {
-                port.report_ended(Request::prelude(&session_name(port)), Outcome::Failed(failure));
+                port.report_ended(
+                    JobRequest::setup_request(&session_name(port)),
+                    RequestOutcome::Failed(failure),
+                );
             }
             client.refuse(why, port, |_, _| Vec::new()).await;
         }
     }
 }
 
-async fn ask(port: &Port) {
+async fn query_fencing(port: &LocalPort) {
     if port.is_gate_unknown()
-        && let Ok(Ok(answer)) = timeout(SILENT_MAX, answer_of(&port.gate)).await
+        && let Ok(Ok(response)) = timeout(SILENT_MAX, query_with_retry(&port.gate)).await
     {
-        if let Some(refusal) = refusal_of_host(&answer) {
-            let refused = Outcome::Refused(port.refused(refusal, false));
-            return port.report_ended(Request::new(session_name(port), true), refused);
+        if let Some(refusal) = refusal_of_host(&response) {
+            let refused = RequestOutcome::Refused(port.refused(refusal, false));
+            return port.report_ended(JobRequest::new(session_name(port), true), refused);
         }
         port.report_fencing(
             session_name(port),
-            Report::read(&answer).map(|report| report.fencing),
+            GateReport::read(&response).map(|report| report.fencing),
         );
     }
 }
 
 /// A store may end the connection without an answer, and so does a gate that dies. A second try tells them apart,
 /// because a dead gate takes no connection.
-async fn answer_of(gate: &Endpoint) -> io::Result<String> {
-    let answer = question(gate).await?;
-    if !answer.is_empty() {
-        return Ok(answer);
+async fn query_with_retry(gate: &Endpoint) -> io::Result<String> {
+    let response = query(gate).await?;
+    if !response.is_empty() {
+        return Ok(response);
     }
-    sleep(DYING).await;
-    question(gate).await
+    sleep(EXIT_DELAY).await;
+    query(gate).await
 }
 
-impl Dialect for Tcp<'_> {
-    type Note = ();
+impl RelayProtocol for TcpRelay<'_> {
+    type Meta = ();
 
-    async fn requests(&self, bytes: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
+    async fn relay_requests(
+        &self,
+        bytes: &mut RelayDirection,
+        session: &RelaySession<'_, ()>,
+    ) -> Result<(), BrokenSide> {
         let mut line = format!("FENCE {}", session.port.gate.resource());
         if let Some(presented) = self.presented {
             line = format!("{line} {}", presented.token());
@@ -83,7 +94,7 @@ impl Dialect for Tcp<'_> {
             }
         }
         bytes.received = (line + "\n").into_bytes();
-        bytes.settle(&session.port.term);
+        bytes.resolve_token_on_receive(&session.port.term);
         session
             .until_outdated(
                 self.presented.is_some(),
@@ -92,7 +103,11 @@ impl Dialect for Tcp<'_> {
             .await
     }
 
-    async fn answers(&self, bytes: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
-        tcp_stream::pass_answers(bytes, session).await
+    async fn relay_responses(
+        &self,
+        bytes: &mut RelayDirection,
+        session: &RelaySession<'_, ()>,
+    ) -> Result<(), BrokenSide> {
+        tcp_stream::pass_responses(bytes, session).await
     }
 }

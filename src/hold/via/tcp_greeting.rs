@@ -6,33 +6,33 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::one_way::BUF_BYTES;
-use super::opening::Link;
-use super::{Caught, Port};
-use crate::base::Buf;
+use super::direction::BUF_BYTES;
+use super::opening::RelaySocket;
+use super::{CaughtAddress, LocalPort};
+use crate::base::ByteBuf;
 use crate::endpoint::Endpoint;
-use crate::hold::presented::Presented;
-use crate::report::Refusal;
-use crate::wire::destination::{Answer, Destination};
+use crate::hold::presented::PresentedTokens;
+use crate::report::GateRefusal;
+use crate::wire::destination::{PrefaceDestination, PrefaceResponse};
 
 pub(super) async fn open(
-    port: &Port,
-    presented: Option<&Presented>,
-    caught: Caught,
-) -> io::Result<(Link, Answer)> {
+    port: &LocalPort,
+    presented: Option<&PresentedTokens>,
+    caught: CaughtAddress,
+) -> io::Result<(RelaySocket, PrefaceResponse)> {
     let Some(address) = caught.fallback else {
-        return ask(port, presented, caught.destination).await;
+        return greet_and_warn(port, presented, caught.destination).await;
     };
-    let strict = Destination {
+    let strict = PrefaceDestination {
         is_only: false,
         ..caught.destination
     };
-    match ask(port, presented, strict).await? {
-        (_, Answer::Refused(why)) if !Refusal::read(&why).is_for_token() => {
-            ask(
+    match greet_and_warn(port, presented, strict).await? {
+        (_, PrefaceResponse::Refused(why)) if !GateRefusal::read(&why).is_for_token() => {
+            greet_and_warn(
                 port,
                 presented,
-                Destination {
+                PrefaceDestination {
                     address,
                     ..caught.destination
                 },
@@ -43,7 +43,11 @@ pub(super) async fn open(
     }
 }
 
-async fn ask(port: &Port, presented: Option<&Presented>, to: Destination) -> io::Result<(Link, Answer)> {
+async fn greet_and_warn(
+    port: &LocalPort,
+    presented: Option<&PresentedTokens>,
+    to: PrefaceDestination,
+) -> io::Result<(RelaySocket, PrefaceResponse)> {
     let mut greeting = pin!(greet(&port.gate, presented, to));
     if let Ok(greeted) = timeout(SILENT_MAX, &mut greeting).await {
         return greeted;
@@ -54,16 +58,26 @@ async fn ask(port: &Port, presented: Option<&Presented>, to: Destination) -> io:
 }
 
 /// The gate answers when the older sessions have settled.
-pub(in crate::hold) async fn claim(url: &Endpoint, presented: &Presented) -> io::Result<Answer> {
-    Ok(greet(url, Some(presented), Destination::CLAIM).await?.1)
+pub(in crate::hold) async fn claim(
+    url: &Endpoint,
+    presented: &PresentedTokens,
+) -> io::Result<PrefaceResponse> {
+    Ok(greet(url, Some(presented), PrefaceDestination::CLAIM).await?.1)
 }
 
 /// The first line of the answer to a question. It is empty if the connection ends without one.
-pub(super) async fn question(url: &Endpoint) -> io::Result<String> {
-    let mut stream = url.places[0].connect().await?;
-    let mut inbox = Buf::default();
+pub(super) async fn query(url: &Endpoint) -> io::Result<String> {
+    let mut stream = url.hosts[0].connect().await?;
+    let mut inbox = ByteBuf::default();
     stream
-        .write_all(format!("FENCE {} - {}\n", url.resource(), Destination::QUESTION).as_bytes())
+        .write_all(
+            format!(
+                "FENCE {} - {}\n",
+                url.resource(),
+                PrefaceDestination::REPORT_QUERY
+            )
+            .as_bytes(),
+        )
         .await?;
     // Else a store would wait for more.
     let _has_ended_already = stream.end_writes();
@@ -75,16 +89,20 @@ pub(super) async fn question(url: &Endpoint) -> io::Result<String> {
 }
 
 /// The refusal in the answer to a question, if the gate doesn't take this host.
-pub(super) fn refusal_of_host(line: &str) -> Option<Refusal> {
-    match Answer::read(format!("{line}\n").as_bytes())? {
-        Answer::Refused(why) => Some(Refusal::read(&why)).filter(Refusal::is_for_host),
-        Answer::Connected | Answer::Elsewhere | Answer::Observed => None,
+pub(super) fn refusal_of_host(line: &str) -> Option<GateRefusal> {
+    match PrefaceResponse::read(format!("{line}\n").as_bytes())? {
+        PrefaceResponse::Refused(why) => Some(GateRefusal::read(&why)).filter(GateRefusal::is_for_host),
+        PrefaceResponse::Connected | PrefaceResponse::Elsewhere | PrefaceResponse::Observed => None,
     }
 }
 
 /// Sends the first line, and reads the answer.
-async fn greet(url: &Endpoint, presented: Option<&Presented>, to: Destination) -> io::Result<(Link, Answer)> {
-    let mut gate = Link::new(url.places[0].connect().await?);
+async fn greet(
+    url: &Endpoint,
+    presented: Option<&PresentedTokens>,
+    to: PrefaceDestination,
+) -> io::Result<(RelaySocket, PrefaceResponse)> {
+    let mut gate = RelaySocket::new(url.hosts[0].connect().await?);
     let token = presented.map(|own| format!("{} {} ", own.token(), own.labels()));
     let line = format!("FENCE {} {}{to}\n", url.resource(), token.unwrap_or_default());
     gate.send(line.as_bytes()).await?;
@@ -93,20 +111,20 @@ async fn greet(url: &Endpoint, presented: Option<&Presented>, to: Destination) -
     if let Err(error) = gate.peek(1).await {
         return Err(io::Error::new(error.kind(), wrong));
     }
-    let answer = read_answer(&mut gate).await;
-    Ok((gate, answer.ok_or_else(|| io::Error::other(wrong))?))
+    let response = read_response(&mut gate).await;
+    Ok((gate, response.ok_or_else(|| io::Error::other(wrong))?))
 }
 
-async fn read_answer(gate: &mut Link) -> Option<Answer> {
-    for len in 1..=Answer::BYTES_MAX {
+async fn read_response(gate: &mut RelaySocket) -> Option<PrefaceResponse> {
+    for len in 1..=PrefaceResponse::BYTES_MAX {
         let line = gate.peek(len).await.ok()?;
         if line.ends_with(b"\n")
             || line
                 .iter()
-                .zip(Answer::START.bytes())
+                .zip(PrefaceResponse::START.bytes())
                 .any(|(came, wanted)| *came != wanted)
         {
-            return Answer::read(&gate.take(len).await.ok()?);
+            return PrefaceResponse::read(&gate.take(len).await.ok()?);
         }
     }
     None

@@ -10,40 +10,50 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::handshake::Handshake;
-use super::one_way::{Broken, OneWay};
-use super::opening::Link;
-use super::relay::{Dialect, relay};
-use super::session::Session;
+use super::direction::{BrokenSide, RelayDirection};
+use super::handshake::DelayedHandshake;
+use super::opening::RelaySocket;
+use super::relay::{RelayProtocol, relay};
+use super::session::RelaySession;
 use super::tcp_greeting::{claim, open};
-use super::{Caught, Port, peer, tcp_stream, waits};
+use super::{CaughtAddress, LocalPort, peer, tcp_stream, waits};
 use crate::base::Reason;
-use crate::hold::presented::Presented;
-use crate::hold::verdict::{Effect, Failure, NodeEvent, Outcome, PortEvent, Request, Target};
-use crate::report::{Refusal, RefusalKind};
-use crate::wire::destination::Answer;
-use crate::wire::report::Fencing;
+use crate::hold::presented::PresentedTokens;
+use crate::hold::verdict::{
+    JobRequest, JobRequestTarget, NodeEvent, PortEvent, RequestEffect, RequestFailure, RequestOutcome,
+};
+use crate::report::{GateRefusal, RefusalKind};
+use crate::wire::destination::PrefaceResponse;
+use crate::wire::report::FencingStatus;
 
-struct Node {
+struct CaughtTcpRelay {
     has_token: bool,
     was_reset: AtomicBool,
 }
 
 /// The gate's side of a session that has begun, and the token that it has.
-type Begun<'p> = (Link, Option<&'p Presented>);
+type OpenedNodeSession<'p> = (RelaySocket, Option<&'p PresentedTokens>);
 
 /// The job's `connect` fails if the session can't begin. If the gate lets it wait, it succeeds.
-pub(super) async fn serve_if_reached(handshake: Handshake, port: Arc<Port>, caught: Caught) {
+pub(super) async fn serve_if_reached(
+    handshake: DelayedHandshake,
+    port: Arc<LocalPort>,
+    caught: CaughtAddress,
+) {
     let began = Instant::now();
     let client = handshake.peer;
     // `hold` has a copy of the socket, so only the job's open files show whether its `connect` still waits.
-    let gives_up = || began.elapsed() >= AWAY_MAX || peer::process_of_job(client, port.id.number).is_none();
+    let gives_up = || began.elapsed() >= OUTAGE_MAX || peer::process_of_job(client, port.id.number).is_none();
     let mut beginning = pin!(begin(&port, caught, gives_up));
     let early = timeout(CONNECT_MAX, &mut beginning).await;
     if matches!(early, Ok(None)) {
         return;
     }
-    let Ok(client) = handshake.complete(port.id.number).await.map(Link::of_client) else {
+    let Ok(client) = handshake
+        .complete(port.id.number)
+        .await
+        .map(RelaySocket::of_client)
+    else {
         return;
     };
     let begun = match early {
@@ -59,28 +69,35 @@ pub(super) async fn serve_if_reached(handshake: Handshake, port: Arc<Port>, caug
 }
 
 /// For a client that has connected to the local port itself.
-pub(super) async fn serve(client: Link, port: &Port, caught: Caught) {
+pub(super) async fn serve(client: RelaySocket, port: &LocalPort, caught: CaughtAddress) {
     if let Some(begun) = begin(port, caught, || client.has_left()).await {
         forward(client, begun, port, caught).await;
     }
 }
 
-async fn begin(port: &Port, caught: Caught, gives_up: impl Fn() -> bool) -> Option<Begun<'_>> {
+async fn begin(
+    port: &LocalPort,
+    caught: CaughtAddress,
+    gives_up: impl Fn() -> bool,
+) -> Option<OpenedNodeSession<'_>> {
     let what = session_to(caught);
     report(port, caught, NodeEvent::Asked);
-    let settled = port.term.settle().await;
+    let settled = port.term.resolve_token().await;
     let presented = settled
-        .inspect_err(|silence| report(port, caught, NodeEvent::Failed(silence.to_string())))
+        .inspect_err(|error| report(port, caught, NodeEvent::Failed(error.to_string())))
         .ok()?;
-    let opening = port.reach(gives_up, || open(port, presented, caught));
-    let opened = waits::during(port, &what, Target::default(), opening).await;
-    let start = Request::prelude(&what).with(Effect::Prelude, Some(Target::default()));
+    let opening = port.connect_with_retries(gives_up, || open(port, presented, caught));
+    let opened = waits::during(port, &what, JobRequestTarget::default(), opening).await;
+    let start =
+        JobRequest::setup_request(&what).with(RequestEffect::SetupRequest, Some(JobRequestTarget::default()));
     port.report_ended(start, outcome_of_start(&opened, port));
     let event = match opened {
-        Ok((_, Answer::Refused(why))) => NodeEvent::Refused(port.refused(refusal(&why, presented), true)),
+        Ok((_, PrefaceResponse::Refused(why))) => {
+            NodeEvent::Refused(port.refused(refusal(&why, presented), true))
+        }
         Err(error) => NodeEvent::Failed(port.gate.unreachable(error)),
-        Ok((gate, answer)) => {
-            report_opened(port, caught, &answer);
+        Ok((gate, response)) => {
+            report_opened(port, caught, &response);
             return Some((gate, presented));
         }
     };
@@ -89,49 +106,54 @@ async fn begin(port: &Port, caught: Caught, gives_up: impl Fn() -> bool) -> Opti
 }
 
 /// Whatever the reason of a failure is, the client may turn to another node.
-fn outcome_of_start(opened: &io::Result<(Link, Answer)>, port: &Port) -> Outcome {
+fn outcome_of_start(opened: &io::Result<(RelaySocket, PrefaceResponse)>, port: &LocalPort) -> RequestOutcome {
     let why = match opened {
-        Ok((_, Answer::Refused(why))) => why.clone(),
-        Ok(_) => return Outcome::Done,
+        Ok((_, PrefaceResponse::Refused(why))) => why.clone(),
+        Ok(_) => return RequestOutcome::Done,
         Err(error) => port.gate.unreachable(error),
     };
-    Outcome::Failed(Failure::new(RefusalKind::Temporary, &why))
+    RequestOutcome::Failed(RequestFailure::new(RefusalKind::Temporary, &why))
 }
 
-fn refusal(why: &str, presented: Option<&Presented>) -> Refusal {
-    match Refusal::read(why) {
+fn refusal(why: &str, presented: Option<&PresentedTokens>) -> GateRefusal {
+    match GateRefusal::read(why) {
         // Where the resource is fixed, the gate takes a single word for a malformed token.
         refusal if refusal.is_for_token() && presented.is_none() => {
-            Refusal::read(Reason::MissingToken.as_str())
+            GateRefusal::read(Reason::MissingToken.as_str())
         }
         refusal => refusal,
     }
 }
 
-fn report_opened(port: &Port, caught: Caught, answer: &Answer) {
-    if *answer == Answer::Elsewhere {
+fn report_opened(port: &LocalPort, caught: CaughtAddress, response: &PrefaceResponse) {
+    if *response == PrefaceResponse::Elsewhere {
         let warning = "the gate leads this address to its upstream.url, which is another one";
         port.warnings.once(warning, "; both must be the same store");
     }
     report(port, caught, NodeEvent::Opened);
-    let fencing = match answer {
-        Answer::Observed => Fencing::Observed,
-        _ => Fencing::Ok,
+    let fencing = match response {
+        PrefaceResponse::Observed => FencingStatus::Observed,
+        _ => FencingStatus::Ok,
     };
     port.report_fencing(session_to(caught), Some(fencing));
 }
 
-fn report(port: &Port, caught: Caught, event: NodeEvent) {
+fn report(port: &LocalPort, caught: CaughtAddress, event: NodeEvent) {
     let what = session_to(caught);
     port.report(PortEvent::Node { what, event });
 }
 
-fn session_to(caught: Caught) -> String {
+fn session_to(caught: CaughtAddress) -> String {
     format!("the session to {}", caught.destination.address)
 }
 
-async fn forward(client: Link, (gate, presented): Begun<'_>, port: &Port, caught: Caught) {
-    let node = Node {
+async fn forward(
+    client: RelaySocket,
+    (gate, presented): OpenedNodeSession<'_>,
+    port: &LocalPort,
+    caught: CaughtAddress,
+) {
+    let node = CaughtTcpRelay {
         has_token: presented.is_some(),
         was_reset: AtomicBool::new(false),
     };
@@ -143,7 +165,7 @@ async fn forward(client: Link, (gate, presented): Begun<'_>, port: &Port, caught
         return;
     };
     let event = match claim(&port.gate, presented).await {
-        Ok(Answer::Refused(why)) => match Refusal::read(&why) {
+        Ok(PrefaceResponse::Refused(why)) => match GateRefusal::read(&why) {
             refusal if refusal.is_for_token() => NodeEvent::Refused(port.refused(refusal, true)),
             _ => NodeEvent::Failed(why),
         },
@@ -153,27 +175,35 @@ async fn forward(client: Link, (gate, presented): Begun<'_>, port: &Port, caught
     report(port, caught, event);
 }
 
-impl Dialect for Node {
-    type Note = ();
+impl RelayProtocol for CaughtTcpRelay {
+    type Meta = ();
 
     fn passes_reset(&self) -> bool {
         self.was_reset.store(true, Relaxed);
         true
     }
 
-    async fn requests(&self, bytes: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
-        bytes.settle(&session.port.term);
+    async fn relay_requests(
+        &self,
+        bytes: &mut RelayDirection,
+        session: &RelaySession<'_, ()>,
+    ) -> Result<(), BrokenSide> {
+        bytes.resolve_token_on_receive(&session.port.term);
         session
             .until_outdated(self.has_token, tcp_stream::pass_requests(bytes, session))
             .await
     }
 
-    async fn answers(&self, bytes: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
-        tcp_stream::pass_answers(bytes, session).await
+    async fn relay_responses(
+        &self,
+        bytes: &mut RelayDirection,
+        session: &RelaySession<'_, ()>,
+    ) -> Result<(), BrokenSide> {
+        tcp_stream::pass_responses(bytes, session).await
     }
 }
 
 /// More than the default of the gate's `connect_timeout`.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// Less than that, so that `connect` fails if the gate stays away.
-const AWAY_MAX: Duration = Duration::from_millis(2500);
+const OUTAGE_MAX: Duration = Duration::from_millis(2500);

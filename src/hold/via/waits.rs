@@ -6,24 +6,24 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use tokio::time::sleep;
 
-use super::{Port, Question};
+use super::{LocalPort, ReportQuery};
 use crate::base::Moment;
 use crate::hold::printable::printable;
-use crate::hold::verdict::{Sent, Target};
+use crate::hold::verdict::{JobRequestTarget, SentRequest};
 use crate::hold::{RETRY, SILENT_MAX};
-use crate::report::Wait;
+use crate::report::ReportedWait;
 
 /// A request that the gate may let wait.
 #[derive(Clone)]
-pub(super) struct Waiting {
+pub(super) struct DelayedRequest {
     what: String,
-    target: Target,
+    target: JobRequestTarget,
     since: Moment,
 }
 
-impl Waiting {
-    pub(super) fn of(Sent { request, at }: &Sent) -> Option<Waiting> {
-        Some(Waiting {
+impl DelayedRequest {
+    pub(super) fn of(SentRequest { request, at }: &SentRequest) -> Option<DelayedRequest> {
+        Some(DelayedRequest {
             target: request.target.clone()?,
             what: request.what.clone(),
             since: *at,
@@ -33,12 +33,12 @@ impl Waiting {
 
 /// Runs the start of a session, and explains its wait.
 pub(super) async fn during<T>(
-    port: &Port,
+    port: &LocalPort,
     what: &str,
-    target: Target,
+    target: JobRequestTarget,
     starting: impl Future<Output = T>,
 ) -> T {
-    let waiting = Waiting {
+    let waiting = DelayedRequest {
         what: what.to_owned(),
         target,
         since: port.reporter.now(),
@@ -50,7 +50,7 @@ pub(super) async fn during<T>(
 }
 
 /// Asks once about each request that `oldest` shows for too long. It never returns.
-pub(super) async fn watch(port: &Port, oldest: impl Fn() -> Option<Waiting>) {
+pub(super) async fn watch(port: &LocalPort, oldest: impl Fn() -> Option<DelayedRequest>) {
     let mut explained = None;
     loop {
         sleep(RETRY).await;
@@ -66,11 +66,11 @@ pub(super) async fn watch(port: &Port, oldest: impl Fn() -> Option<Waiting>) {
 }
 
 /// Many connections may wait at once, and a store in the gate's place should get no questions.
-fn may_ask(port: &Port) -> bool {
+fn may_ask(port: &LocalPort) -> bool {
     let now = port.reporter.now();
     let mut asked_at = port.asked_at.lock();
     if port.warnings.is_silent()
-        || port.reporter.judge().contact(port.id).has_gap()
+        || port.reporter.judge().gate(port.id).has_gap()
         || asked_at.is_some_and(|at| now.since(at) < RETRY)
     {
         return false;
@@ -80,16 +80,21 @@ fn may_ask(port: &Port) -> bool {
 }
 
 /// Boxed, because a question to a database goes through a local port itself.
-fn explain(port: &Port, waiting: Waiting) -> BoxFuture<'_, ()> {
+fn explain(port: &LocalPort, waiting: DelayedRequest) -> BoxFuture<'_, ()> {
     async move {
         let what = printable(&waiting.what);
         let hosts = port.gate.for_each_host();
-        let answers = join_all(hosts.iter().map(|host| Question::of(&waiting.target).ask(host))).await;
-        if let Some(wait) = answers.iter().flatten().find_map(|report| report.wait) {
+        let responses = join_all(
+            hosts
+                .iter()
+                .map(|host| ReportQuery::of(&waiting.target).send(host)),
+        )
+        .await;
+        if let Some(wait) = responses.iter().flatten().find_map(|report| report.wait) {
             port.warnings
                 .once(&format!("waiting {}", cause(wait)), &format!(": {what}"));
         } else if port.reporter.now().since(waiting.since) > 5 * SILENT_MAX
-            && answers.iter().all(Result::is_err)
+            && responses.iter().all(Result::is_err)
         {
             port.warnings.once(
                 "waiting for the gate, which answers no question either",
@@ -100,17 +105,17 @@ fn explain(port: &Port, waiting: Waiting) -> BoxFuture<'_, ()> {
     .boxed()
 }
 
-fn cause(wait: Wait) -> &'static str {
+fn cause(wait: ReportedWait) -> &'static str {
     match wait {
-        Wait::OlderWrites => "until older writes have settled",
-        Wait::OldSession => {
+        ReportedWait::OlderWrites => "until older writes have settled",
+        ReportedWait::OldSession => {
             "until an older holder's session has ended at the store, and its writes have settled"
         }
-        Wait::EarlierRun => {
+        ReportedWait::EarlierRun => {
             "until older writes have settled after the gate's crash, which can take its settle_after"
         }
-        Wait::OtherGates => "until older writes have settled at another gate",
-        Wait::Marks => "until the gate has saved the token",
-        Wait::Unknown => "until the gate admits the token",
+        ReportedWait::OtherGates => "until older writes have settled at another gate",
+        ReportedWait::Marks => "until the gate has saved the token",
+        ReportedWait::Unknown => "until the gate admits the token",
     }
 }

@@ -6,21 +6,21 @@ use parking_lot::Mutex;
 
 use crate::hold::say::say;
 
-pub(super) struct Warnings {
+pub(super) struct PortWarnings {
     /// `$NAME`, or `--catch ADDRESS`.
     label: String,
-    state: Mutex<State>,
+    state: Mutex<PortWarningsState>,
 }
 
 #[derive(Default)]
-struct State {
+struct PortWarningsState {
     is_silent: bool,
     shown: HashSet<String>,
 }
 
-impl Warnings {
-    pub(super) fn of(label: &str) -> Warnings {
-        Warnings {
+impl PortWarnings {
+    pub(super) fn of(label: &str) -> PortWarnings {
+        PortWarnings {
             label: label.to_owned(),
             state: Mutex::default(),
         }
@@ -37,7 +37,7 @@ impl Warnings {
 
     /// Shows a message, unless one with this start was shown.
     pub(super) fn once(&self, start: &str, rest: &str) {
-        let State { is_silent, shown } = &mut *self.state.lock();
+        let PortWarningsState { is_silent, shown } = &mut *self.state.lock();
         if !*is_silent && shown.len() < WARNINGS_MAX && shown.insert(start.to_owned()) {
             say!("{}: {start}{rest}", self.label);
         }

@@ -4,17 +4,17 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use hyper::StatusCode;
 use serde_json::Value;
 
-use super::super::{LockState, Number, Trouble};
-use super::agents::Answer;
+use super::super::{LockError, LockState, LockToken};
+use super::agents::ConsulResponse;
 use crate::base::percent::encoded;
 
 /// One key. The default stands for a key that doesn't exist.
 #[derive(Default)]
-pub(super) struct Entry {
+pub(super) struct ConsulKey {
     pub(super) key: String,
     /// The session that holds the lock; empty if none does.
     pub(super) session: String,
-    pub(super) number: Option<Number>,
+    pub(super) token: Option<LockToken>,
     pub(super) value: Vec<u8>,
     flags: u64,
     /// The key's `CreateIndex`, `ModifyIndex` and `LockIndex`.
@@ -23,29 +23,31 @@ pub(super) struct Entry {
     locks: u64,
 }
 
-impl Entry {
+impl ConsulKey {
     /// The keys in an answer. An answer that is not Consul's must not pass for an empty list.
-    pub(super) fn all(answer: &Answer) -> Result<Vec<Entry>, Trouble> {
-        let entries = serde_json::from_slice::<Vec<Value>>(answer.body());
-        match (index_of(answer), answer.status(), entries) {
+    pub(super) fn all(response: &ConsulResponse) -> Result<Vec<ConsulKey>, LockError> {
+        let entries = serde_json::from_slice::<Vec<Value>>(response.body());
+        match (index_of(response), response.status(), entries) {
             (Some(_), StatusCode::NOT_FOUND, _) => Ok(Vec::new()),
-            (Some(_), _, Ok(entries)) => Ok(entries.iter().map(Entry::of).collect()),
-            _ => Err(Trouble::Away("the answer is not a list of Consul's keys".into())),
+            (Some(_), _, Ok(entries)) => Ok(entries.iter().map(ConsulKey::of).collect()),
+            _ => Err(LockError::Away(
+                "the answer is not a list of Consul's keys".into(),
+            )),
         }
     }
 
     /// The answer to a question for one key.
-    pub(super) fn one(answer: &Answer) -> Result<Entry, Trouble> {
-        Ok(Entry::all(answer)?.pop().unwrap_or_default())
+    pub(super) fn one(response: &ConsulResponse) -> Result<ConsulKey, LockError> {
+        Ok(ConsulKey::all(response)?.pop().unwrap_or_default())
     }
 
-    fn of(value: &Value) -> Entry {
+    fn of(value: &Value) -> ConsulKey {
         let text = |name: &str| value[name].as_str().unwrap_or_default().to_owned();
         let count = |name: &str| value[name].as_u64().unwrap_or(0);
-        Entry {
+        ConsulKey {
             key: text("Key"),
             session: text("Session"),
-            number: Number::read(&format!("{}.{}", value["CreateIndex"], value["LockIndex"])),
+            token: LockToken::read(&format!("{}.{}", value["CreateIndex"], value["LockIndex"])),
             value: BASE64_STANDARD.decode(text("Value")).unwrap_or_default(),
             flags: count("Flags"),
             created: count("CreateIndex"),
@@ -57,7 +59,7 @@ impl Entry {
     pub(super) fn state(&self) -> LockState {
         match self.is_semaphore() {
             true => LockState::Unclear,
-            false => LockState::of(self.number, !self.session.is_empty()),
+            false => LockState::of(self.token, !self.session.is_empty()),
         }
     }
 
@@ -67,14 +69,14 @@ impl Entry {
     }
 
     /// Whether no earlier holder can have had this number. `before` was read before the lock was taken.
-    pub(super) fn has_new_number(&self, before: &Entry) -> bool {
+    pub(super) fn has_new_token(&self, before: &ConsulKey) -> bool {
         self.created != before.created || (1..self.locks).contains(&before.locks)
     }
 }
 
 /// The index of Consul's state. A question can wait for a later index.
-pub(super) fn index_of(answer: &Answer) -> Option<u64> {
-    let field = answer.headers().get("X-Consul-Index")?;
+pub(super) fn index_of(response: &ConsulResponse) -> Option<u64> {
+    let field = response.headers().get("X-Consul-Index")?;
     field.to_str().ok()?.parse().ok()
 }
 

@@ -22,30 +22,35 @@ use hyper::StatusCode;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
-use self::agents::{Agent, Agents};
-use self::entry::{Entry, LOCK_FLAGS, index_of, path_of};
+use self::agents::{ConsulAgent, ConsulAgents};
+use self::entry::{ConsulKey, LOCK_FLAGS, index_of, path_of};
 use self::observer::ConsulObserver;
 pub(super) use self::url_error::ConsulUrlError;
-use super::holder::{Holder, Start, own_note, owner};
-use super::naming::Naming;
-use super::obstacle::{Obstacle, Progress};
-use super::servers::PATIENCE;
-use super::{LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble};
+use super::hedging::REQUEST_TIMEOUT;
+use super::holder::{HolderSince, LockHolder, host_and_pid, own_key_value};
+use super::naming::NamingRule;
+use super::wait_reason::{AcquireProgress, WaitReason};
+use super::{Grant, LockClient, LockError, LockToken, OBSERVER_TTL, ServiceDescriptor};
 use crate::base::clock::boot_now;
 use crate::base::{Moment, TokenFormat};
 use crate::clients::warnings::warn;
-use crate::endpoint::lock_url::{Form, LockUrl};
+use crate::endpoint::lock_url::{LockUrl, LockUrlForm};
 
-pub(super) const SERVICE: Service = Service {
+pub(super) const SERVICE: ServiceDescriptor = ServiceDescriptor {
     schemes: &["consul"],
     port: 8500,
-    form: Form::Name,
-    naming: Naming::Exact,
+    form: LockUrlForm::Name,
+    naming: NamingRule::Exact,
     example: "consul://HOST:PORT/KEY",
-    password: "CONSUL_HTTP_TOKEN, or the file that CONSUL_HTTP_TOKEN_FILE names",
+    password_hint: "CONSUL_HTTP_TOKEN, or the file that CONSUL_HTTP_TOKEN_FILE names",
     open: |url, ttl, warnings| Ok(Box::new(ConsulLock::new(url, ttl, warnings)?)),
     open_lease: None,
-    observe: |url| Ok(Box::new(ConsulObserver::new(Agents::new(url, OBSERVER_TTL)?))),
+    observe: |url| {
+        Ok(Box::new(ConsulObserver::new(ConsulAgents::new(
+            url,
+            OBSERVER_TTL,
+        )?)))
+    },
     format: TokenFormat::Pair,
     follow: None,
     open_barrier: None,
@@ -53,7 +58,7 @@ pub(super) const SERVICE: Service = Service {
 
 /// A lock in Consul.
 struct ConsulLock {
-    agents: Agents,
+    agents: ConsulAgents,
     /// The path of the key.
     key: String,
     ttl: Duration,
@@ -61,21 +66,21 @@ struct ConsulLock {
     /// The client has asked for the key, so the session may have it.
     may_hold: bool,
     /// The session whose release has not ended yet, and its `may_hold`. It is not used again.
-    given_up: Option<(String, bool)>,
+    releasing: Option<(String, bool)>,
 }
 
 /// What a renewal has shown.
-struct Renewal {
+struct SessionRenewal {
     /// When it was sent. `None` if Consul doesn't know the session.
     asked_at: Option<Moment>,
     /// The key after the renewal, and Consul's index then.
-    entry: Entry,
+    entry: ConsulKey,
     index: u64,
 }
 
 /// The end of one try.
-enum Outcome {
-    Taken(Number),
+enum ConsulAttempt {
+    Acquired(LockToken),
     Busy,
     /// The key is free, but the lock delay of the last holder is not over.
     Delayed,
@@ -93,23 +98,23 @@ impl ConsulLock {
             ));
         }
         Ok(ConsulLock {
-            agents: Agents::new(url, ttl)?,
+            agents: ConsulAgents::new(url, ttl)?,
             key: path_of(&url.name),
             ttl,
             session: None,
             may_hold: false,
-            given_up: None,
+            releasing: None,
         })
     }
 
     /// The session, made anew if there is none.
-    async fn session(&mut self) -> Result<String, Trouble> {
+    async fn session(&mut self) -> Result<String, LockError> {
         if let Some(session) = &self.session {
             return Ok(session.clone());
         }
         let seconds = |time: Duration| format!("{}s", time.as_millis().div_ceil(1000));
         let options = json!({
-            "Name": format!("fencegate hold: {}", owner()),
+            "Name": format!("fencegate hold: {}", host_and_pid()),
             "TTL": seconds(self.ttl),
             "Behavior": "release",
             "LockDelay": seconds(self.ttl.min(LOCK_DELAY_MAX)),
@@ -117,23 +122,23 @@ impl ConsulLock {
             "Checks": [],
             "NodeChecks": [],
         });
-        let answer = self
+        let response = self
             .agents
-            .ask("PUT", "/v1/session/create", &options.to_string())
+            .call("PUT", "/v1/session/create", &options.to_string())
             .await?;
-        let value: Value = serde_json::from_slice(answer.body()).unwrap_or_default();
+        let value: Value = serde_json::from_slice(response.body()).unwrap_or_default();
         let id = value["ID"].as_str().map(str::to_owned);
-        let id = id.ok_or_else(|| Trouble::Refused("Consul opened no session".into()))?;
+        let id = id.ok_or_else(|| LockError::Refused("Consul opened no session".into()))?;
         self.session = Some(id.clone());
-        let _may_be_slow = timeout(PATIENCE, self.warn_of_consul_lock()).await;
+        let _may_be_slow = timeout(REQUEST_TIMEOUT, self.warn_of_consul_lock()).await;
         Ok(id)
     }
 
     /// `consul lock KEY` takes another key than `hold` does, which is easy to miss.
     async fn warn_of_consul_lock(&self) {
         let path = format!("{}/.lock?stale", self.key.trim_end_matches('/'));
-        let answer = self.agents.ask("GET", &path, "").await;
-        if answer.is_ok_and(|answer| answer.status() == StatusCode::OK) {
+        let response = self.agents.call("GET", &path, "").await;
+        if response.is_ok_and(|response| response.status() == StatusCode::OK) {
             warn(
                 "this is probably not the lock that you mean: `consul lock` uses the key .lock below this name, and \
                  runs beside this job. To share its lock, add /.lock to the name, for all holders at once",
@@ -143,17 +148,17 @@ impl ConsulLock {
 
     /// A leader that was replaced may still answer a renewal, so a read through the quorum follows. If it shows
     /// the session on the key, the session ends after that, and the lock delay begins only then.
-    async fn renew(&self, session: &str) -> Result<Renewal, Trouble> {
+    async fn renew_session(&self, session: &str) -> Result<SessionRenewal, LockError> {
         let renew = format!("/v1/session/renew/{session}");
         let read = self.read_path();
-        let renewing = self.agents.renew(async |agent: &Agent| {
+        let renewing = self.agents.renew(async |agent: &ConsulAgent| {
             let asked_at = boot_now();
-            let renewed = agent.ask("PUT", &renew, "").await?;
-            let answer = agent.ask("GET", &read, "").await?;
-            Ok(Renewal {
+            let renewed = agent.call("PUT", &renew, "").await?;
+            let response = agent.call("GET", &read, "").await?;
+            Ok(SessionRenewal {
                 asked_at: (renewed.status() == StatusCode::OK).then_some(asked_at),
-                entry: Entry::one(&answer)?,
-                index: index_of(&answer).unwrap_or(0),
+                entry: ConsulKey::one(&response)?,
+                index: index_of(&response).unwrap_or(0),
             })
         });
         renewing.await
@@ -163,22 +168,26 @@ impl ConsulLock {
         format!("{}?consistent", self.key)
     }
 
-    async fn read(&self) -> Result<Entry, Trouble> {
-        Entry::one(&self.agents.ask("GET", &self.read_path(), "").await?)
+    async fn read(&self) -> Result<ConsulKey, LockError> {
+        ConsulKey::one(&self.agents.call("GET", &self.read_path(), "").await?)
     }
 
-    /// Sends `acquire` or `release`.
-    async fn write(&self, action: &str, session: &str) -> Result<(), Trouble> {
+    /// Sends `try_acquire` or `release`.
+    async fn write(&self, action: &str, session: &str) -> Result<(), LockError> {
         let path = format!("{}?{action}={session}&flags={LOCK_FLAGS}", self.key);
-        self.agents.ask("PUT", &path, &own_note()).await.map(drop)
+        self.agents.call("PUT", &path, &own_key_value()).await.map(drop)
     }
 
     /// Takes a key that was free when it was read as `before`.
-    async fn acquire(&mut self, session: &str, mut before: Entry) -> Result<Outcome, Trouble> {
+    async fn try_acquire(
+        &mut self,
+        session: &str,
+        mut before: ConsulKey,
+    ) -> Result<ConsulAttempt, LockError> {
         self.may_hold = true;
         loop {
             if before.is_semaphore() {
-                return Err(Trouble::Refused(
+                return Err(LockError::Refused(
                     "the lock's key is a semaphore of `consul lock -n`, which has several holders; choose another name"
                         .into(),
                 ));
@@ -189,68 +198,74 @@ impl ConsulLock {
                 // A client that was faster has changed the key, even if it has released it since.
                 let is_untouched = entry.session.is_empty() && entry.modified == before.modified;
                 return Ok(if is_untouched {
-                    Outcome::Delayed
+                    ConsulAttempt::Delayed
                 } else {
-                    Outcome::Busy
+                    ConsulAttempt::Busy
                 });
             }
-            let number = entry.number;
-            let number =
-                number.ok_or_else(|| Trouble::Refused("Consul shows no token for the key".into()))?;
-            if entry.has_new_number(&before) {
-                return Ok(Outcome::Taken(number));
+            let token = entry.token;
+            let token =
+                token.ok_or_else(|| LockError::Refused("Consul shows no token for the key".into()))?;
+            if entry.has_new_token(&before) {
+                return Ok(ConsulAttempt::Acquired(token));
             }
             // With `cas`, a late request can't delete a successor's key.
             let path = format!("{}?cas={}", self.key, entry.modified);
-            self.agents.ask("DELETE", &path, "").await?;
+            self.agents.call("DELETE", &path, "").await?;
             before = self.read().await?;
         }
     }
 
     /// Waits until the key may be free, for a part of the ttl at most.
-    async fn wait_for_change(&self, Renewal { entry, index, .. }: &Renewal) {
+    async fn wait_for_change(&self, SessionRenewal { entry, index, .. }: &SessionRenewal) {
         let path = self.read_path();
         // The end of a lock delay changes nothing, and Consul doesn't wait for a change after index 0.
         let can_wait = *index > 0 && !entry.session.is_empty();
         if !can_wait || self.agents.read_after(&path, *index, self.ttl / 4).await.is_err() {
-            sleep(PATIENCE / 4).await;
+            sleep(REQUEST_TIMEOUT / 4).await;
         }
     }
 }
 
 impl LockClient for ConsulLock {
-    async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble> {
+    async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         let began = Instant::now();
         loop {
             let session = self.session().await?;
-            let mut renewal = self.renew(&session).await?;
+            let mut renewal = self.renew_session(&session).await?;
             let Some(mut asked_at) = renewal.asked_at else {
                 self.session = None;
                 continue;
             };
             let is_free = renewal.entry.session.is_empty() || renewal.entry.session == session;
-            if is_free && progress.obstacle() == Obstacle::Holder {
-                progress.note(Obstacle::NoAnswer);
+            if is_free && progress.wait_reason() == WaitReason::Holder {
+                progress.record(WaitReason::NoResponse);
             }
             let outcome = match is_free {
-                true => self.acquire(&session, std::mem::take(&mut renewal.entry)).await?,
-                false => Outcome::Busy,
+                true => {
+                    self.try_acquire(&session, std::mem::take(&mut renewal.entry))
+                        .await?
+                }
+                false => ConsulAttempt::Busy,
             };
             match outcome {
-                Outcome::Taken(number) => {
+                ConsulAttempt::Acquired(token) => {
                     if boot_now().since(asked_at) > self.ttl / 3 {
-                        asked_at = self.keep().await?;
+                        asked_at = self.renew().await?;
                     }
-                    return Ok(Some(Taken { number, asked_at }));
+                    return Ok(Some(Grant {
+                        number: token,
+                        asked_at,
+                    }));
                 }
-                Outcome::Busy if wait => progress.note(Obstacle::Holder),
-                Outcome::Busy => return self.release().await.map(|()| None),
+                ConsulAttempt::Busy if wait => progress.record(WaitReason::Holder),
+                ConsulAttempt::Busy => return self.release().await.map(|()| None),
                 // A try waits too, or no machine would run the job.
-                Outcome::Delayed => {
+                ConsulAttempt::Delayed => {
                     warn("the last holder's session has ended; the lock is taken after Consul's lock delay");
-                    progress.note(Obstacle::LockDelay);
+                    progress.record(WaitReason::LockDelay);
                     if !wait && began.elapsed() > 2 * LOCK_DELAY_MAX {
-                        return Err(progress.trouble());
+                        return Err(progress.to_error());
                     }
                 }
             }
@@ -258,45 +273,48 @@ impl LockClient for ConsulLock {
         }
     }
 
-    async fn keep(&mut self) -> Result<Moment, Trouble> {
+    async fn renew(&mut self) -> Result<Moment, LockError> {
         let Some(session) = &self.session else {
-            return Err(Trouble::Lost("there is no session to renew".into()));
+            return Err(LockError::Lost("there is no session to renew".into()));
         };
-        let renewal = self.renew(session).await?;
+        let renewal = self.renew_session(session).await?;
         match (renewal.asked_at, renewal.entry.session == *session) {
             (Some(asked_at), true) => Ok(asked_at),
-            (Some(_), false) => Err(Trouble::Lost("the lock's key belongs to another session".into())),
+            (Some(_), false) => Err(LockError::Lost(
+                "the lock's key belongs to another session".into(),
+            )),
             // A new leader answers a renewal before it knows all sessions.
-            (None, true) => Err(Trouble::Away("Consul has not renewed the session".into())),
-            (None, false) => Err(Trouble::Lost("the lock's session has ended".into())),
+            (None, true) => Err(LockError::Away("Consul has not renewed the session".into())),
+            (None, false) => Err(LockError::Lost("the lock's session has ended".into())),
         }
     }
 
-    async fn release(&mut self) -> Result<(), Trouble> {
+    async fn release(&mut self) -> Result<(), LockError> {
         if let Some(session) = self.session.take() {
-            self.given_up = Some((session, std::mem::take(&mut self.may_hold)));
+            self.releasing = Some((session, std::mem::take(&mut self.may_hold)));
         }
-        let Some((session, may_hold)) = self.given_up.clone() else {
+        let Some((session, may_hold)) = self.releasing.clone() else {
             return Ok(());
         };
         // The end of a session that still has the key would begin the lock delay.
         if may_hold {
             self.write("release", &session).await?;
         }
-        self.given_up = None;
+        self.releasing = None;
         let path = format!("/v1/session/destroy/{session}");
-        let _or_it_runs_out = timeout(PATIENCE * 3 / 4, self.agents.ask("PUT", &path, "")).await;
+        let _or_it_runs_out = timeout(REQUEST_TIMEOUT * 3 / 4, self.agents.call("PUT", &path, "")).await;
         Ok(())
     }
 
-    async fn holder(&mut self) -> Result<Option<Number>, Trouble> {
+    async fn holder(&mut self) -> Result<Option<LockToken>, LockError> {
         let entry = self.read().await?;
-        Ok(entry.number.filter(|_| !entry.session.is_empty()))
+        Ok(entry.token.filter(|_| !entry.session.is_empty()))
     }
 
-    async fn describe_holder(&mut self) -> Result<Option<Holder>, Trouble> {
+    async fn describe_holder(&mut self) -> Result<Option<LockHolder>, LockError> {
         let entry = self.read().await?;
-        Ok((!entry.session.is_empty()).then(|| Holder::of_note(entry.number, &entry.value, Start::Took)))
+        Ok((!entry.session.is_empty())
+            .then(|| LockHolder::from_key_value(entry.token, &entry.value, HolderSince::Acquired)))
     }
 }
 

@@ -4,26 +4,26 @@ use std::collections::HashSet;
 
 use tokio::time::sleep;
 
-use super::super::observer::{Changes, LockState, Observer, QUIET_MAX};
-use super::super::servers::PATIENCE;
-use super::super::{Doing, Trouble};
-use super::agents::{Agents, Answer};
-use super::entry::{Entry, index_of, path_of};
+use super::super::hedging::REQUEST_TIMEOUT;
+use super::super::observer::{LockChanges, LockObserver, LockState, QUIET_MAX};
+use super::super::{BoxFuture, LockError};
+use super::agents::{ConsulAgents, ConsulResponse};
+use super::entry::{ConsulKey, index_of, path_of};
 use crate::base::{Token, TokenFormat};
 
 pub(super) struct ConsulObserver {
-    agents: Agents,
+    agents: ConsulAgents,
     /// The index of the last list; 0 before the first.
     index: u64,
     /// The locks that were held in the last list.
     held: HashSet<String>,
 }
 
-impl Observer for ConsulObserver {
-    fn read<'a>(&'a mut self, locks: &'a [String]) -> Doing<'a, Vec<LockState>> {
+impl LockObserver for ConsulObserver {
+    fn read<'a>(&'a mut self, locks: &'a [String]) -> BoxFuture<'a, Vec<LockState>> {
         Box::pin(async move {
             let Some(lock) = locks.first() else {
-                self.agents.ask("GET", "/v1/status/leader", "").await?;
+                self.agents.call("GET", "/v1/status/leader", "").await?;
                 return Ok(Vec::new());
             };
             Ok(vec![self.state_of(lock).await?])
@@ -31,7 +31,7 @@ impl Observer for ConsulObserver {
     }
 
     /// A key counts its holders.
-    fn ceilings<'a>(&'a mut self, locks: &'a [String]) -> Option<Doing<'a, Vec<Option<Token>>>> {
+    fn ceilings<'a>(&'a mut self, locks: &'a [String]) -> Option<BoxFuture<'a, Vec<Option<Token>>>> {
         let next = |state| match state {
             LockState::Held(last) | LockState::Free(Some(last)) => {
                 Some(Token(last.as_token(TokenFormat::Pair)?.0.saturating_add(1)))
@@ -47,14 +47,14 @@ impl Observer for ConsulObserver {
         1
     }
 
-    fn changes<'a>(&'a mut self, prefix: &'a str) -> Doing<'a, Changes> {
+    fn changes<'a>(&'a mut self, prefix: &'a str) -> BoxFuture<'a, LockChanges> {
         Box::pin(async move {
             // Each answer has all keys, so a busy prefix must not be asked without a pause.
-            sleep(PATIENCE / 20).await;
+            sleep(REQUEST_TIMEOUT / 20).await;
             // After an error it starts at 0, because Consul may have been restored from a backup.
             let known = std::mem::take(&mut self.index);
-            let answer = self.list_after(prefix, known).await?;
-            let entries = Entry::all(&answer)?.into_iter();
+            let response = self.list_after(prefix, known).await?;
+            let entries = ConsulKey::all(&response)?.into_iter();
             let mut states: Vec<_> = entries.map(|entry| (entry.key.clone(), entry.state())).collect();
             // The list also lacks the keys that the gate may not read. A question for one key fails then.
             let listed: HashSet<String> = states.iter().map(|(lock, _)| lock.clone()).collect();
@@ -65,14 +65,14 @@ impl Observer for ConsulObserver {
                 .iter()
                 .filter(|(_, state)| matches!(state, LockState::Held(_)));
             self.held = held.map(|(lock, _)| lock.clone()).collect();
-            self.index = index_of(&answer).filter(|index| *index >= known).unwrap_or(0);
-            Ok(Changes::Some(states))
+            self.index = index_of(&response).filter(|index| *index >= known).unwrap_or(0);
+            Ok(LockChanges::Some(states))
         })
     }
 }
 
 impl ConsulObserver {
-    pub(super) fn new(agents: Agents) -> ConsulObserver {
+    pub(super) fn new(agents: ConsulAgents) -> ConsulObserver {
         ConsulObserver {
             agents,
             index: 0,
@@ -80,22 +80,22 @@ impl ConsulObserver {
         }
     }
 
-    async fn state_of(&self, lock: &str) -> Result<LockState, Trouble> {
-        let answer = self
+    async fn state_of(&self, lock: &str) -> Result<LockState, LockError> {
+        let response = self
             .agents
-            .ask("GET", &(path_of(lock) + "?consistent"), "")
+            .call("GET", &(path_of(lock) + "?consistent"), "")
             .await?;
-        Ok(Entry::one(&answer)?.state())
+        Ok(ConsulKey::one(&response)?.state())
     }
 
     /// Waits for a list that is newer than `index`. If that fails, any agent may give the present list.
-    async fn list_after(&self, prefix: &str, index: u64) -> Result<Answer, Trouble> {
+    async fn list_after(&self, prefix: &str, index: u64) -> Result<ConsulResponse, LockError> {
         let path = path_of(prefix) + "?recurse&consistent";
         if index > 0
-            && let Ok(answer) = self.agents.read_after(&path, index, 5 * QUIET_MAX).await
+            && let Ok(response) = self.agents.read_after(&path, index, 5 * QUIET_MAX).await
         {
-            return Ok(answer);
+            return Ok(response);
         }
-        self.agents.ask("GET", &path, "").await
+        self.agents.call("GET", &path, "").await
     }
 }

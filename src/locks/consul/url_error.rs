@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{TTL_MAX, TTL_MIN};
 use crate::endpoint::lock_url::LockUrlError;
-use crate::net::Unfit;
+use crate::net::TlsFileError;
 
 /// No variant shows a token.
 #[derive(Debug, thiserror::Error)]
@@ -24,7 +24,7 @@ pub(crate) enum ConsulUrlError {
     TokenFile { path: String, error: io::Error },
     #[error("CONSUL_CACERT, CONSUL_CLIENT_CERT, CONSUL_CLIENT_KEY or CONSUL_TLS_SERVER_NAME: {}",
         .0.for_options("CONSUL_CACERT", "CONSUL_CLIENT_CERT"))]
-    TlsFile(Unfit),
+    TlsFile(TlsFileError),
     #[error("--ttl {ttl:?} does not suit Consul: from {TTL_MIN:?} to {TTL_MAX:?}")]
     Ttl { ttl: Duration },
 }

@@ -7,25 +7,25 @@ use hyper::{Request, Response};
 use serde_json::Value;
 
 use crate::clients::versions::ServerVersion;
-use crate::clients::warnings::ask_version_once;
-use crate::net::{HttpClient, Stream, dial};
+use crate::clients::warnings::check_version_once;
+use crate::net::{HttpClient, NetStream, dial};
 
 /// Call it with an answer to a request without TLS and without a token. A lock's token rarely has the right `agent:read`.
-pub(super) fn check(host: &str, answer: &Response<Bytes>) {
-    if answer.status().is_success() && !answer.headers().contains_key(HEADER_OF_NEW_AGENTS) {
-        ask_version_once(host, || ask(host.to_owned()));
+pub(super) fn check(host: &str, response: &Response<Bytes>) {
+    if response.status().is_success() && !response.headers().contains_key(HEADER_OF_NEW_AGENTS) {
+        check_version_once(host, || fetch_version(host.to_owned()));
     }
 }
 
-async fn ask(host: String) -> Option<ServerVersion> {
-    let stream = Stream::tcp(dial(&host).await.ok()?);
+async fn fetch_version(host: String) -> Option<ServerVersion> {
+    let stream = NetStream::tcp(dial(&host).await.ok()?);
     let request = Request::get("/v1/agent/self").header(HOST, host);
     let mut client = HttpClient::new(stream).await.ok()?;
-    let asking = client.ask(request.body(Full::default()).ok()?, ANSWER_BYTES_MAX);
+    let asking = client.request(request.body(Full::default()).ok()?, RESPONSE_BYTES_MAX);
     let agent: Value = serde_json::from_slice(asking.await.ok()?.body()).ok()?;
     ServerVersion::of_consul(agent["Config"]["Version"].as_str()?)
 }
 
 /// Newer agents put it on each answer.
 const HEADER_OF_NEW_AGENTS: &str = "x-consul-default-acl-policy";
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;

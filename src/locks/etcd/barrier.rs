@@ -3,8 +3,8 @@
 
 use etcd_client::{Compare, CompareOp, GetOptions, SortOrder, SortTarget, Txn, TxnOp, WatchOptions};
 
-use super::super::Trouble;
-use super::super::barrier::{BarrierClient, Round, Seen};
+use super::super::LockError;
+use super::super::barrier::{BarrierClient, BarrierRound, BarrierSnapshot};
 use super::EtcdLock;
 use crate::base::Moment;
 
@@ -15,7 +15,7 @@ impl EtcdLock {
     }
 
     /// Changes the round's key, if it still has this `create_revision`.
-    async fn change_round(&mut self, created: i64, change: TxnOp) -> Result<(), Trouble> {
+    async fn change_round(&mut self, created: i64, change: TxnOp) -> Result<(), LockError> {
         let is_unchanged = Compare::create_revision(self.round(), CompareOp::Equal, created);
         let txn = Txn::new().when([is_unchanged]).and_then([change]);
         self.cluster.transact::<0>(txn).await.map(drop)
@@ -23,16 +23,16 @@ impl EtcdLock {
 }
 
 impl BarrierClient for EtcdLock {
-    async fn place(&mut self) -> Result<(String, Moment), Trouble> {
-        let place = self.hold_place().await?;
-        Ok((place.key, place.lease.asked_at))
+    async fn ensure_entry(&mut self) -> Result<(String, Moment), LockError> {
+        let entry = self.ensure_entry().await?;
+        Ok((entry.key, entry.lease.asked_at))
     }
 
-    fn forget_place(&mut self) {
+    fn forget_entry(&mut self) {
         self.forget();
     }
 
-    async fn look(&mut self) -> Result<Seen, Trouble> {
+    async fn read_snapshot(&mut self) -> Result<BarrierSnapshot, LockError> {
         let oldest_first = GetOptions::new()
             .with_prefix()
             .with_keys_only()
@@ -41,32 +41,35 @@ impl BarrierClient for EtcdLock {
             TxnOp::get(self.round(), None),
             TxnOp::get(&*self.prefix, Some(oldest_first)),
         ];
-        let (revision, [round, places]) = self.cluster.read(gets).await?;
+        let (revision, [round, entries]) = self.cluster.read(gets).await?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        Ok(Seen {
+        Ok(BarrierSnapshot {
             revision,
-            round: round.first().map(|kv| Round {
-                number: kv.create_revision().unsigned_abs(),
+            round: round.first().map(|kv| BarrierRound {
+                token: kv.create_revision().unsigned_abs(),
                 members: text(kv.value()).lines().map(str::to_owned).collect(),
             }),
-            places: places.iter().map(|kv| text(kv.key())).collect(),
+            entries: entries.iter().map(|kv| text(kv.key())).collect(),
         })
     }
 
-    async fn open(&mut self, _seen: &Seen, members: &[String]) -> Result<(), Trouble> {
+    async fn open_round(&mut self, _snapshot: &BarrierSnapshot, members: &[String]) -> Result<(), LockError> {
         let put = TxnOp::put(self.round(), members.join("\n"), None);
         self.change_round(0, put).await
     }
 
-    async fn close(&mut self, seen: &Seen) -> Result<(), Trouble> {
-        let number = seen.round.as_ref().map_or(0, |round| round.number.cast_signed());
-        self.change_round(number, TxnOp::delete(self.round(), None)).await
+    async fn close_round(&mut self, snapshot: &BarrierSnapshot) -> Result<(), LockError> {
+        let token = snapshot
+            .round
+            .as_ref()
+            .map_or(0, |round| round.token.cast_signed());
+        self.change_round(token, TxnOp::delete(self.round(), None)).await
     }
 
-    async fn wait(&mut self, seen: &Seen) -> Result<(), Trouble> {
+    async fn wait_for_change(&mut self, snapshot: &BarrierSnapshot) -> Result<(), LockError> {
         // The round's key, and every place.
         let (key, all) = (self.round(), WatchOptions::new().with_prefix());
-        self.wait_for(key.as_bytes(), all, seen.revision).await;
+        self.wait_for(key.as_bytes(), all, snapshot.revision).await;
         Ok(())
     }
 }

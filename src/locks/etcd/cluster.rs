@@ -11,23 +11,23 @@ use etcd_client::{
 };
 use tokio::time::{Instant, timeout};
 
-use super::super::servers::{Members, PATIENCE, Pace};
-use super::super::{Trouble, variable};
+use super::super::hedging::{HedgePolicy, HedgedMembers, REQUEST_TIMEOUT};
+use super::super::{LockError, variable};
 use super::errors::{etcd_says, is_denied, is_lease_gone};
 use super::risks;
 use super::unused_variables;
 use super::url_error::EtcdUrlError;
 use crate::base::Moment;
 use crate::base::clock::boot_now;
-use crate::clients::etcd::{self, Credentials, Login, needs_login};
+use crate::clients::etcd::{self, CredentialsProvider, EtcdLogin, needs_login};
 use crate::clients::tls::ServiceTls;
 use crate::clients::warnings::warn;
 use crate::endpoint::lock_url::LockUrl;
 use crate::endpoint::variable_os;
-use crate::net::ClientFiles;
+use crate::net::ClientTlsFiles;
 
-pub(super) struct Cluster {
-    members: Members<Member>,
+pub(super) struct EtcdLockCluster {
+    members: HedgedMembers<EtcdLockMember>,
     /// A connection is not used again after such a silence.
     silence_max: Duration,
     /// Files that can't be used fail each question. They don't keep a gate from starting.
@@ -43,20 +43,20 @@ pub(super) struct Cluster {
 }
 
 /// What open questions to one member share.
-struct Member {
-    connection: RefCell<Option<Rc<Connection>>>,
-    login: Login,
+struct EtcdLockMember {
+    connection: RefCell<Option<Rc<EtcdLockConnection>>>,
+    login: EtcdLogin,
 }
 
-struct Connection {
+struct EtcdLockConnection {
     client: Client,
-    number: u64,
+    id: u64,
     /// When the first question after its last answer was asked.
     silent_since: Cell<Option<Instant>>,
 }
 
 /// What a keep-alive and the read beside it have shown.
-pub(super) struct Renewal {
+pub(super) struct KeepAliveResult {
     /// When both were sent.
     pub(super) asked_at: Moment,
     /// A leader has extended the lease. It may be one that was replaced.
@@ -67,10 +67,10 @@ pub(super) struct Renewal {
 }
 
 /// The revision of a transaction, and the keys that each `get` in it has found.
-type Found<const GETS: usize> = (i64, [Vec<KeyValue>; GETS]);
+type TxnReads<const GETS: usize> = (i64, [Vec<KeyValue>; GETS]);
 
-impl Cluster {
-    pub(super) fn new(url: &LockUrl, ttl: Duration) -> Result<Cluster, EtcdUrlError> {
+impl EtcdLockCluster {
+    pub(super) fn new(url: &LockUrl, ttl: Duration) -> Result<EtcdLockCluster, EtcdUrlError> {
         if !url.database.is_empty() {
             return Err(EtcdUrlError::Path);
         }
@@ -85,17 +85,18 @@ impl Cluster {
             Some(files) => unused_variables::with_tls(files),
             None => Vec::from_iter(unused_variables::without_tls()),
         };
-        let credentials = login(url).map(|known| -> Credentials { Arc::new(move || Ok(known.clone())) });
+        let credentials =
+            login(url).map(|known| -> CredentialsProvider { Arc::new(move || Ok(known.clone())) });
         let members = url.hosts.iter().map(|host| {
-            let member = Member {
+            let member = EtcdLockMember {
                 connection: RefCell::default(),
-                login: Login::new(credentials.clone()),
+                login: EtcdLogin::new(credentials.clone()),
             };
             (format!("{kind}://{host}"), member)
         });
-        Ok(Cluster {
-            members: Members::new(members.collect(), ttl),
-            silence_max: (ttl / 8).min(PATIENCE),
+        Ok(EtcdLockCluster {
+            members: HedgedMembers::new(members.collect(), ttl),
+            silence_max: (ttl / 8).min(REQUEST_TIMEOUT),
             tls: files.map(|files| etcd::tls(files, None)),
             has_user: credentials.is_some(),
             warnings,
@@ -105,29 +106,33 @@ impl Cluster {
         })
     }
 
-    pub(super) async fn get(&self, key: &[u8], options: Option<GetOptions>) -> Result<GetResponse, Trouble> {
-        self.ask(async |mut client| client.get(key, options.clone()).await)
+    pub(super) async fn get(
+        &self,
+        key: &[u8],
+        options: Option<GetOptions>,
+    ) -> Result<GetResponse, LockError> {
+        self.call(async |mut client| client.get(key, options.clone()).await)
             .await
     }
 
-    pub(super) async fn txn(&self, txn: &Txn) -> Result<TxnResponse, Trouble> {
-        self.ask(async |mut client| client.txn(txn.clone()).await).await
+    pub(super) async fn txn(&self, txn: &Txn) -> Result<TxnResponse, LockError> {
+        self.call(async |mut client| client.txn(txn.clone()).await).await
     }
 
     /// `None` if this user has no right to it.
-    pub(super) async fn txn_if_allowed(&self, txn: &Txn) -> Result<Option<TxnResponse>, Trouble> {
-        self.ask(async |mut client| match client.txn(txn.clone()).await {
+    pub(super) async fn txn_if_allowed(&self, txn: &Txn) -> Result<Option<TxnResponse>, LockError> {
+        self.call(async |mut client| match client.txn(txn.clone()).await {
             Err(error) if is_denied(&error) => Ok(None),
-            answer => answer.map(Some),
+            response => response.map(Some),
         })
         .await
     }
 
     /// Runs a transaction.
-    pub(super) async fn transact<const GETS: usize>(&self, txn: Txn) -> Result<Found<GETS>, Trouble> {
-        let answer = self.txn(&txn).await?;
-        let revision = answer.header().map_or(0, ResponseHeader::revision);
-        let mut found = answer
+    pub(super) async fn transact<const GETS: usize>(&self, txn: Txn) -> Result<TxnReads<GETS>, LockError> {
+        let response = self.txn(&txn).await?;
+        let revision = response.header().map_or(0, ResponseHeader::revision);
+        let mut found = response
             .op_responses()
             .into_iter()
             .filter_map(|response| match response {
@@ -139,29 +144,32 @@ impl Cluster {
     }
 
     /// Reads keys as they are at one revision.
-    pub(super) async fn read<const GETS: usize>(&self, gets: [TxnOp; GETS]) -> Result<Found<GETS>, Trouble> {
+    pub(super) async fn read<const GETS: usize>(
+        &self,
+        gets: [TxnOp; GETS],
+    ) -> Result<TxnReads<GETS>, LockError> {
         self.transact(Txn::new().and_then(gets)).await
     }
 
-    pub(super) async fn watch(&self, key: &[u8], options: WatchOptions) -> Result<WatchStream, Trouble> {
-        self.ask(async |mut client| client.watch(key, Some(options.clone())).await)
+    pub(super) async fn watch(&self, key: &[u8], options: WatchOptions) -> Result<WatchStream, LockError> {
+        self.call(async |mut client| client.watch(key, Some(options.clone())).await)
             .await
     }
 
     /// Makes the lease, unless an earlier request has made it.
-    pub(super) async fn grant(&self, lease: i64, ttl: Duration) -> Result<(), Trouble> {
+    pub(super) async fn grant(&self, lease: i64, ttl: Duration) -> Result<(), LockError> {
         let asked = i64::try_from(ttl.as_millis().div_ceil(1000)).unwrap_or(i64::MAX);
         let options = LeaseGrantOptions::new().with_id(lease);
         let granting =
-            self.ask(
+            self.call(
                 async |mut client| match client.lease_grant(asked, Some(options.clone())).await {
                     Err(error) if etcd_says(&error, "lease already exists") => Ok(asked),
-                    answer => answer.map(|answer| answer.ttl()),
+                    response => response.map(|response| response.ttl()),
                 },
             );
         let granted = granting.await?;
         if granted < asked {
-            return Err(Trouble::Refused(format!(
+            return Err(LockError::Refused(format!(
                 "etcd grants a lease of only {granted}s; set --ttl {granted}s"
             )));
         }
@@ -176,25 +184,25 @@ impl Cluster {
     }
 
     /// The Raft term that the quorum confirms. `key` is any key that this user may read.
-    pub(super) async fn term(&self, key: &str) -> Result<u64, Trouble> {
-        let answer = self.get(key.as_bytes(), None).await?;
-        Ok(answer.header().map_or(0, ResponseHeader::raft_term))
+    pub(super) async fn term(&self, key: &str) -> Result<u64, LockError> {
+        let response = self.get(key.as_bytes(), None).await?;
+        Ok(response.header().map_or(0, ResponseHeader::raft_term))
     }
 
     /// Sends a keep-alive, which the leader answers without asking the others, and reads the lease's key through
     /// the quorum.
-    pub(super) async fn renew(&self, lease: i64, key: &str) -> Result<Renewal, Trouble> {
-        let renewing = self.race(Pace::Renewal, async |client| {
+    pub(super) async fn renew(&self, lease: i64, key: &str) -> Result<KeepAliveResult, LockError> {
+        let renewing = self.call_hedged(HedgePolicy::Renewal, async |client| {
             let asked_at = boot_now();
             let mut keys = client.kv_client();
             let keep_alive = async {
                 match client.lease_client().keep_alive(lease).await {
                     Err(error) if is_lease_gone(&error) => Ok(false),
-                    answer => answer.map(|_| true),
+                    response => response.map(|_| true),
                 }
             };
             let (is_extended, read) = tokio::try_join!(keep_alive, keys.get(key, None))?;
-            Ok(Renewal {
+            Ok(KeepAliveResult {
                 asked_at,
                 is_extended,
                 term: read.header().map_or(0, ResponseHeader::raft_term),
@@ -204,15 +212,15 @@ impl Cluster {
         renewing.await
     }
 
-    pub(super) async fn revoke(&self, lease: i64) -> Result<(), Trouble> {
-        self.ask(async |mut client| client.lease_revoke(lease).await)
+    pub(super) async fn revoke(&self, lease: i64) -> Result<(), LockError> {
+        self.call(async |mut client| client.lease_revoke(lease).await)
             .await
             .map(drop)
     }
 
     /// The first answer of any member. The request may arrive more than once.
-    async fn ask<T>(&self, question: impl AsyncFn(Client) -> Result<T, Error>) -> Result<T, Trouble> {
-        self.race(Pace::Usual, question).await
+    async fn call<T>(&self, request: impl AsyncFn(Client) -> Result<T, Error>) -> Result<T, LockError> {
+        self.call_hedged(HedgePolicy::Usual, request).await
     }
 
     /// The number of the connection that has brought the last answer.
@@ -220,28 +228,27 @@ impl Cluster {
         self.last_connection.get()
     }
 
-    async fn race<T>(
+    async fn call_hedged<T>(
         &self,
-        pace: Pace,
-        question: impl AsyncFn(Client) -> Result<T, Error>,
-    ) -> Result<T, Trouble> {
-        let asking = self.members.ask(pace, async |endpoint, member| {
+        policy: HedgePolicy,
+        request: impl AsyncFn(Client) -> Result<T, Error>,
+    ) -> Result<T, LockError> {
+        let asking = self.members.call(policy, async |endpoint, member| {
             let (connection, slot) = (self.connection(endpoint, member).await?, &member.connection);
-            let answer = member.login.ask(&connection.client, &question).await;
-            if answer.is_ok() && !self.is_checked.replace(true) {
+            let response = member.login.call(&connection.client, &request).await;
+            if response.is_ok() && !self.is_checked.replace(true) {
                 let checking = risks::check(connection.client.clone(), endpoint.to_owned());
                 tokio::spawn(timeout(CHECK_MAX, checking));
             }
-            if answer.as_ref().err().is_none_or(|error| etcd_says(error, "")) {
-                self.last_connection.set(connection.number);
+            if response.as_ref().err().is_none_or(|error| etcd_says(error, "")) {
+                self.last_connection.set(connection.id);
                 connection.silent_since.set(None);
                 slot.replace(Some(connection));
             } else {
-                slot.borrow_mut()
-                    .take_if(|known| known.number == connection.number);
+                slot.borrow_mut().take_if(|known| known.id == connection.id);
             }
-            answer.map_err(|error| match !self.has_user && needs_login(&error) {
-                true => Trouble::Refused(
+            response.map_err(|error| match !self.has_user && needs_login(&error) {
+                true => LockError::Refused(
                     "etcd refuses: it needs a login; set ETCDCTL_USER to name:password".into(),
                 ),
                 false => error.into(),
@@ -251,7 +258,11 @@ impl Cluster {
     }
 
     /// The member's connection, or a new one, which connects with its first request.
-    async fn connection(&self, endpoint: &str, member: &Member) -> Result<Rc<Connection>, Trouble> {
+    async fn connection(
+        &self,
+        endpoint: &str,
+        member: &EtcdLockMember,
+    ) -> Result<Rc<EtcdLockConnection>, LockError> {
         if let Some(known) = member.connection.borrow().clone() {
             let since = known.silent_since.get().unwrap_or_else(Instant::now);
             known.silent_since.set(Some(since));
@@ -261,15 +272,15 @@ impl Cluster {
         }
         self.warnings.iter().for_each(|warning| warn(warning));
         let tls = self.tls.as_ref();
-        tls.map(ServiceTls::load).transpose().map_err(|unfit| {
-            let why = unfit.for_options("cacert", "cert");
-            Trouble::Refused(format!("TLS to etcd can't be set up: {why}"))
+        tls.map(ServiceTls::load).transpose().map_err(|invalid| {
+            let why = invalid.for_options("cacert", "cert");
+            LockError::Refused(format!("TLS to etcd can't be set up: {why}"))
         })?;
         let client = etcd::client(endpoint, tls, &member.login, |usual| usual).await?;
         self.connections.set(self.connections.get() + 1);
-        let connection = Rc::new(Connection {
+        let connection = Rc::new(EtcdLockConnection {
             client,
-            number: self.connections.get(),
+            id: self.connections.get(),
             silent_since: Cell::new(Some(Instant::now())),
         });
         member.connection.replace(Some(Rc::clone(&connection)));
@@ -288,10 +299,10 @@ fn login(url: &LockUrl) -> Option<(String, String)> {
 }
 
 /// The files that the URL's options name, or else those that `etcdctl` uses.
-fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<ClientFiles, EtcdUrlError> {
+fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<ClientTlsFiles, EtcdUrlError> {
     let file = |option: Option<&str>, name: &str| {
         let in_variable = format!("ETCDCTL_{}", name.to_ascii_uppercase());
-        let (path, place) = match option {
+        let (path, setting) = match option {
             Some(path) => (Some(path.into()), format!("the option {name}")),
             None => (variable_os(&in_variable), in_variable),
         };
@@ -300,7 +311,7 @@ fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<Clie
             std::fs::read(&file)
                 .map(|_| file)
                 .map_err(|error| EtcdUrlError::TlsFile {
-                    place,
+                    setting,
                     path: path.display().to_string(),
                     error,
                 })
@@ -315,7 +326,7 @@ fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<Clie
     if pair.is_none() && certificate.or(key).is_some() {
         return Err(EtcdUrlError::HalfPair);
     }
-    Ok(ClientFiles {
+    Ok(ClientTlsFiles {
         ca: authority,
         pair,
         alpn: Some("h2"),

@@ -2,9 +2,9 @@
 
 use etcd_client::Error;
 
-use super::super::Trouble;
+use super::super::LockError;
 use crate::clients::etcd::{
-    INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, chain, code_of, needs_login, with_causes,
+    INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, code_of, error_chain, needs_login, with_causes,
 };
 
 /// Whether the error comes from etcd itself and has these words. Then the connection works.
@@ -25,29 +25,29 @@ pub(super) fn is_lease_gone(error: &Error) -> bool {
     }
 }
 
-impl From<Error> for Trouble {
-    fn from(error: Error) -> Trouble {
+impl From<Error> for LockError {
+    fn from(error: Error) -> LockError {
         if is_lease_gone(&error) {
-            return Trouble::Lost("etcd does not know the lock's lease any more".into());
+            return LockError::Lost("etcd does not know the lock's lease any more".into());
         }
         let Error::GRpcStatus(status) = &error else {
-            return Trouble::Away(chain(&error));
+            return LockError::Away(error_chain(&error));
         };
         let text = with_causes(status.message().to_owned(), std::error::Error::source(status));
         match code_of(status) {
             // The users were changed once more during the last login.
-            _ if needs_login(&error) => Trouble::Away(text),
-            INVALID_ARGUMENT if etcd_says(&error, "authentication failed") => Trouble::Refused(format!(
+            _ if needs_login(&error) => LockError::Away(text),
+            INVALID_ARGUMENT if etcd_says(&error, "authentication failed") => LockError::Refused(format!(
                 "etcd refuses: {text}; check the user and the password in the URL, or in ETCDCTL_USER and \
                  ETCDCTL_PASSWORD"
             )),
-            INVALID_ARGUMENT => Trouble::Refused(format!("etcd refuses: {text}")),
-            PERMISSION_DENIED => Trouble::Refused(format!(
+            INVALID_ARGUMENT => LockError::Refused(format!("etcd refuses: {text}")),
+            PERMISSION_DENIED => LockError::Refused(format!(
                 "etcd refuses: {text}; give the user's role the right to the keys below the lock's name, as \
                  `etcdctl role grant-permission ROLE --prefix=true readwrite NAME/`. The gate and hold --follow \
                  need only `read`. If the gate's `lock` has a {{part}}, its prefix is the text before that part"
             )),
-            _ => Trouble::Away(text),
+            _ => LockError::Away(text),
         }
     }
 }

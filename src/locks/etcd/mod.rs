@@ -15,8 +15,8 @@ mod cluster;
 mod election;
 mod errors;
 mod observer;
-mod one_key;
 mod risks;
+mod single_key;
 mod unused_variables;
 mod url_error;
 
@@ -27,29 +27,29 @@ use etcd_client::{
 };
 use tokio::time::{sleep, timeout};
 
-use self::cluster::Cluster;
+use self::cluster::EtcdLockCluster;
 pub(super) use self::url_error::EtcdUrlError;
-use super::barrier::Barrier;
-use super::holder::{Holder, Start, own_note};
-use super::naming::Naming;
-use super::obstacle::{Obstacle, Progress};
-use super::{LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble, random_id};
+use super::barrier::BarrierLock;
+use super::holder::{HolderSince, LockHolder, own_key_value};
+use super::naming::NamingRule;
+use super::wait_reason::{AcquireProgress, WaitReason};
+use super::{Grant, LockClient, LockError, LockToken, OBSERVER_TTL, ServiceDescriptor, random_id};
+use crate::base::backoff::Backoff;
 use crate::base::clock::boot_now;
-use crate::base::pause::Pause;
 use crate::base::{Moment, TokenFormat};
-use crate::endpoint::lock_url::{Form, LockUrl};
+use crate::endpoint::lock_url::{LockUrl, LockUrlForm};
 
-pub(super) const SERVICE: Service = Service {
+pub(super) const SERVICE: ServiceDescriptor = ServiceDescriptor {
     schemes: &["etcd", "etcds"],
     port: 2379,
-    form: Form::Name,
-    naming: Naming::KeyPrefix,
+    form: LockUrlForm::Name,
+    naming: NamingRule::KeyPrefix,
     example: "etcd://HOST:PORT/NAME",
-    password: "ETCDCTL_USER, as name:password",
+    password_hint: "ETCDCTL_USER, as name:password",
     open: |url, ttl, _| Ok(Box::new(EtcdLock::new(url, ttl)?)),
     open_lease: None,
     observe: |url| {
-        Ok(Box::new(observer::EtcdObserver::new(Cluster::new(
+        Ok(Box::new(observer::EtcdObserver::new(EtcdLockCluster::new(
             url,
             OBSERVER_TTL,
         )?)))
@@ -57,40 +57,40 @@ pub(super) const SERVICE: Service = Service {
     format: TokenFormat::Integer,
     follow: Some(|url, identity| Ok(Box::new(election::EtcdElection::new(url, identity)?))),
     open_barrier: Some(|url, parties, ttl| {
-        let mut places = EtcdLock::new(url, ttl)?;
+        let mut client = EtcdLock::new(url, ttl)?;
         // Apart from barriers of the same name for another number of parties.
-        places.prefix = format!("{}{parties}/", places.prefix);
-        Ok(Box::new(Barrier::new(places, parties)))
+        client.prefix = format!("{}{parties}/", client.prefix);
+        Ok(Box::new(BarrierLock::new(client, parties)))
     }),
 };
 
 /// A lock in etcd.
 struct EtcdLock {
-    cluster: Cluster,
+    cluster: EtcdLockCluster,
     /// `NAME/`.
     prefix: String,
     ttl: Duration,
     /// The leases that may have this client's key. Each is noted before the client asks for it: a call that was
     /// dropped may have got it.
-    leases: Vec<Grant>,
+    leases: Vec<EtcdLease>,
     /// The leases that are not revoked yet, and whether each is known to exist. None is used again.
-    given_up: Vec<(i64, bool)>,
+    to_revoke: Vec<(i64, bool)>,
     /// This client's place in the queue.
-    place: Option<Place>,
+    entry: Option<QueueKey>,
 }
 
 /// A key that vanishes with its lease.
 #[derive(Clone, Debug)]
-struct Place {
-    lease: Grant,
+struct QueueKey {
+    lease: EtcdLease,
     key: String,
     /// The key's `create_revision`.
-    number: i64,
+    token: i64,
 }
 
 /// A lease.
 #[derive(Clone, Copy, Debug)]
-struct Grant {
+struct EtcdLease {
     id: i64,
     /// The Raft term before the client asked for it.
     term: u64,
@@ -101,67 +101,67 @@ struct Grant {
 impl EtcdLock {
     fn new(url: &LockUrl, ttl: Duration) -> Result<EtcdLock, EtcdUrlError> {
         Ok(EtcdLock {
-            cluster: Cluster::new(url, ttl)?,
+            cluster: EtcdLockCluster::new(url, ttl)?,
             prefix: format!("{}/", url.name),
             ttl,
             leases: Vec::new(),
-            given_up: Vec::new(),
-            place: None,
+            to_revoke: Vec::new(),
+            entry: None,
         })
     }
 
     /// The place, made anew if there is none, and renewed if that is due.
-    async fn hold_place(&mut self) -> Result<Place, Trouble> {
+    async fn ensure_entry(&mut self) -> Result<QueueKey, LockError> {
         loop {
-            if self.place.is_none() {
-                self.place = Some(self.make_place().await?);
+            if self.entry.is_none() {
+                self.entry = Some(self.create_entry().await?);
             }
-            if let Some(place) = self.fresh_place().await? {
-                return Ok(place);
+            if let Some(entry) = self.renewed_entry().await? {
+                return Ok(entry);
             }
         }
     }
 
     /// The place, with enough of its lease left to begin a job. `None` if it is gone.
-    async fn fresh_place(&mut self) -> Result<Option<Place>, Trouble> {
+    async fn renewed_entry(&mut self) -> Result<Option<QueueKey>, LockError> {
         if self.until_renewal().is_zero() {
-            match self.keep().await {
-                Err(Trouble::Lost(_)) => self.forget(),
-                kept => drop(kept?),
+            match self.renew().await {
+                Err(LockError::Lost(_)) => self.forget(),
+                renewed => drop(renewed?),
             }
         }
-        Ok(self.place.clone())
+        Ok(self.entry.clone())
     }
 
     /// How long a client that waits can leave its place alone.
     fn until_renewal(&self) -> Duration {
         let age = self
-            .place
+            .entry
             .as_ref()
-            .map(|place| boot_now().since(place.lease.asked_at));
+            .map(|entry| boot_now().since(entry.lease.asked_at));
         (self.ttl / 4).saturating_sub(age.unwrap_or_default())
     }
 
-    async fn make_place(&mut self) -> Result<Place, Trouble> {
+    async fn create_entry(&mut self) -> Result<QueueKey, LockError> {
         let lease = match self.leases.first() {
             Some(lease) => *lease,
-            None => self.note_lease(self.cluster.term(&self.prefix).await?),
+            None => self.register_lease(self.cluster.term(&self.prefix).await?),
         };
         let key = format!("{}{:x}", self.prefix, lease.id);
         let is_new = Compare::create_revision(&*key, CompareOp::Equal, 0);
-        let own = self.put(&key, own_note().as_bytes(), lease, is_new).await?;
+        let own = self.put(&key, own_key_value().as_bytes(), lease, is_new).await?;
         let own =
-            own.ok_or_else(|| Trouble::Away("etcd does not show the key that it has just made".into()))?;
-        Ok(Place {
+            own.ok_or_else(|| LockError::Away("etcd does not show the key that it has just made".into()))?;
+        Ok(QueueKey {
             lease,
             key,
-            number: own.create_revision(),
+            token: own.create_revision(),
         })
     }
 
     /// Gives the key a new lease, if it is still as it was `seen` in this term. Its number stays.
-    async fn move_key(&mut self, key: &str, seen: &KeyValue, term: u64) -> Result<Grant, Trouble> {
-        let lease = self.note_lease(term);
+    async fn move_key(&mut self, key: &str, seen: &KeyValue, term: u64) -> Result<EtcdLease, LockError> {
+        let lease = self.register_lease(term);
         // A late request must not move it back.
         let is_unchanged = Compare::mod_revision(key, CompareOp::Equal, seen.mod_revision());
         match self.put(key, seen.value(), lease, is_unchanged).await {
@@ -169,18 +169,18 @@ impl EtcdLock {
                 self.leases = vec![lease];
                 Ok(lease)
             }
-            Ok(_) | Err(Trouble::Lost(_)) => Err(Trouble::Away(
+            Ok(_) | Err(LockError::Lost(_)) => Err(LockError::Away(
                 "the key has got no new lease after an election".into(),
             )),
-            Err(trouble) => Err(trouble),
+            Err(error) => Err(error),
         }
     }
 
-    fn note_lease(&mut self, term: u64) -> Grant {
+    fn register_lease(&mut self, term: u64) -> EtcdLease {
         let id = i64::from_str_radix(&random_id()[..15], 16).expect("15 hex digits fit") | 1;
         let asked_at = boot_now();
-        self.leases.push(Grant { id, term, asked_at });
-        Grant { id, term, asked_at }
+        self.leases.push(EtcdLease { id, term, asked_at });
+        EtcdLease { id, term, asked_at }
     }
 
     /// Makes the lease, writes the key with it if `when` is true, and reads the key. If the first answer is lost
@@ -189,9 +189,9 @@ impl EtcdLock {
         &self,
         key: &str,
         value: &[u8],
-        lease: Grant,
+        lease: EtcdLease,
         when: Compare,
-    ) -> Result<Option<KeyValue>, Trouble> {
+    ) -> Result<Option<KeyValue>, LockError> {
         self.cluster.grant(lease.id, self.ttl).await?;
         let txn = Txn::new()
             .when([when])
@@ -206,18 +206,18 @@ impl EtcdLock {
 
     /// Forgets a place that is gone. The next one gets another key.
     fn forget(&mut self) {
-        (self.leases, self.place) = (Vec::new(), None);
+        (self.leases, self.entry) = (Vec::new(), None);
     }
 
-    async fn revoke(&self, lease: i64, is_made: bool) -> Result<(), Trouble> {
+    async fn revoke(&self, lease: i64, is_made: bool) -> Result<(), LockError> {
         match self.cluster.revoke(lease).await {
-            Err(Trouble::Lost(_)) if !is_made => {
+            Err(LockError::Lost(_)) if !is_made => {
                 // The request for the lease may still be on its way.
                 sleep(PAUSE).await;
                 self.cluster.revoke(lease).await.ok();
                 Ok(())
             }
-            Err(Trouble::Lost(_)) => Ok(()),
+            Err(LockError::Lost(_)) => Ok(()),
             revoked => revoked,
         }
     }
@@ -228,15 +228,15 @@ impl EtcdLock {
         let change = async {
             if let Ok(mut watch) = self.cluster.watch(key, options).await {
                 // The first answer only says that the watch has begun.
-                while let Ok(Some(answer)) = watch.message().await
-                    && !answer.canceled()
+                while let Ok(Some(response)) = watch.message().await
+                    && !response.canceled()
                 {
-                    if !answer.events().is_empty() {
+                    if !response.events().is_empty() {
                         return;
                     }
                 }
             }
-            sleep(Pause::jittered(PAUSE)).await;
+            sleep(Backoff::jittered(PAUSE)).await;
         };
         // On a slow network, the renewal can be due again as soon as it has ended.
         let _or_it_is_time_to_renew = timeout(self.until_renewal().max(self.ttl / 20), change).await;
@@ -244,21 +244,21 @@ impl EtcdLock {
 }
 
 impl LockClient for EtcdLock {
-    async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble> {
+    async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         loop {
-            let place = self.hold_place().await?;
+            let entry = self.ensure_entry().await?;
             let next_older = GetOptions::new()
                 .with_prefix()
                 .with_sort(SortTarget::Create, SortOrder::Descend)
-                .with_max_create_revision(place.number - 1)
+                .with_max_create_revision(entry.token - 1)
                 .with_limit(1);
             let gets = [
-                TxnOp::get(&*place.key, None),
+                TxnOp::get(&*entry.key, None),
                 TxnOp::get(&*self.prefix, Some(next_older)),
             ];
             let (revision, [own, older]) = self.cluster.read(gets).await?;
-            progress.note(Obstacle::NoAnswer);
-            if created(&own) != Some(place.number) {
+            progress.record(WaitReason::NoResponse);
+            if created(&own) != Some(entry.token) {
                 // The lease has run out.
                 self.forget();
             } else if let Some(older) = older.first() {
@@ -266,54 +266,54 @@ impl LockClient for EtcdLock {
                     self.release().await?;
                     return Ok(None);
                 }
-                progress.note(Obstacle::Holder);
+                progress.record(WaitReason::Holder);
                 self.wait_for(older.key(), WatchOptions::new(), revision).await;
-            } else if let Some(place) = self.fresh_place().await? {
-                return Ok(Some(Taken::of(place.number.unsigned_abs(), place.lease.asked_at)));
+            } else if let Some(entry) = self.renewed_entry().await? {
+                return Ok(Some(Grant::of(entry.token.unsigned_abs(), entry.lease.asked_at)));
             }
         }
     }
 
-    async fn keep(&mut self) -> Result<Moment, Trouble> {
-        let Some(mut place) = self.place.clone() else {
-            return Err(Trouble::Lost("there is no lease to renew".into()));
+    async fn renew(&mut self) -> Result<Moment, LockError> {
+        let Some(mut entry) = self.entry.clone() else {
+            return Err(LockError::Lost("there is no lease to renew".into()));
         };
-        let renewal = self.cluster.renew(place.lease.id, &place.key).await?;
-        let Some(own) = renewal.key.filter(|own| own.create_revision() == place.number) else {
-            return Err(Trouble::Lost(format!("the key {} is gone", place.key)));
+        let renewal = self.cluster.renew(entry.lease.id, &entry.key).await?;
+        let Some(own) = renewal.key.filter(|own| own.create_revision() == entry.token) else {
+            return Err(LockError::Lost(format!("the key {} is gone", entry.key)));
         };
-        if renewal.term != place.lease.term || own.lease() != place.lease.id {
-            place.lease = self.move_key(&place.key, &own, renewal.term).await?;
+        if renewal.term != entry.lease.term || own.lease() != entry.lease.id {
+            entry.lease = self.move_key(&entry.key, &own, renewal.term).await?;
         } else if renewal.is_extended {
             // A later leader is elected after the read was sent, and begins all leases anew.
-            place.lease.asked_at = renewal.asked_at;
+            entry.lease.asked_at = renewal.asked_at;
         } else {
-            return Err(Trouble::Away("etcd's leader has not renewed the lease".into()));
+            return Err(LockError::Away("etcd's leader has not renewed the lease".into()));
         }
-        Ok(self.place.insert(place).lease.asked_at)
+        Ok(self.entry.insert(entry).lease.asked_at)
     }
 
-    async fn release(&mut self) -> Result<(), Trouble> {
-        let is_made = self.place.take().is_some();
-        self.given_up
+    async fn release(&mut self) -> Result<(), LockError> {
+        let is_made = self.entry.take().is_some();
+        self.to_revoke
             .extend(self.leases.drain(..).map(|lease| (lease.id, is_made)));
-        while let Some(&(lease, is_made)) = self.given_up.last() {
+        while let Some(&(lease, is_made)) = self.to_revoke.last() {
             self.revoke(lease, is_made).await?;
-            self.given_up.pop();
+            self.to_revoke.pop();
         }
         Ok(())
     }
 
-    async fn holder(&mut self) -> Result<Option<Number>, Trouble> {
+    async fn holder(&mut self) -> Result<Option<LockToken>, LockError> {
         let (_, [first]) = self.cluster.read([oldest(&self.prefix)]).await?;
-        Ok(created(&first).map(|number| Number::of(number.unsigned_abs())))
+        Ok(created(&first).map(|token| LockToken::of(token.unsigned_abs())))
     }
 
-    async fn describe_holder(&mut self) -> Result<Option<Holder>, Trouble> {
+    async fn describe_holder(&mut self) -> Result<Option<LockHolder>, LockError> {
         let (_, [first]) = self.cluster.read([oldest(&self.prefix)]).await?;
         Ok(first.first().map(|key| {
-            let token = Number::of(key.create_revision().unsigned_abs());
-            Holder::of_note(Some(token), key.value(), Start::Asked)
+            let token = LockToken::of(key.create_revision().unsigned_abs());
+            LockHolder::from_key_value(Some(token), key.value(), HolderSince::Enqueued)
         }))
     }
 }

@@ -8,16 +8,16 @@ use etcd_client::{
 };
 use tokio::time::{sleep, timeout};
 
-use super::super::observer::{Changes, LockState, Observer, QUIET_MAX};
-use super::super::{Doing, Number, Trouble};
-use super::cluster::Cluster;
-use super::{PAUSE, created, oldest, one_key};
+use super::super::observer::{LockChanges, LockObserver, LockState, QUIET_MAX};
+use super::super::{BoxFuture, LockError, LockToken};
+use super::cluster::EtcdLockCluster;
+use super::{PAUSE, created, oldest, single_key};
 use crate::base::Token;
-use crate::base::pause::Pause;
+use crate::base::backoff::Backoff;
 use crate::clients::warnings::warn;
 
 pub(super) struct EtcdObserver {
-    etcd: Cluster,
+    etcd: EtcdLockCluster,
     /// The keys of each lock with their numbers. The holder's is the first.
     queues: HashMap<String, Vec<(i64, Box<str>)>>,
     /// What each key with a lease shows of the lock of its own name.
@@ -25,15 +25,15 @@ pub(super) struct EtcdObserver {
     /// The one lock that matters. The prefix has only its queue.
     only_lock: Option<String>,
     /// The watch also has the key of `only_lock`.
-    is_wide: bool,
+    watches_lock_key: bool,
     /// The revision of `queues` and `leased`; `None` if they have to be listed.
     revision: Option<i64>,
     /// The watch, and the number of its connection.
     watch: Option<(WatchStream, u64)>,
 }
 
-impl Observer for EtcdObserver {
-    fn read<'a>(&'a mut self, locks: &'a [String]) -> Doing<'a, Vec<LockState>> {
+impl LockObserver for EtcdObserver {
+    fn read<'a>(&'a mut self, locks: &'a [String]) -> BoxFuture<'a, Vec<LockState>> {
         Box::pin(async {
             let txn = Txn::new().and_then(
                 locks
@@ -41,11 +41,14 @@ impl Observer for EtcdObserver {
                     .map(|lock| oldest(&format!("{lock}/")))
                     .collect::<Vec<_>>(),
             );
-            let answer = self.etcd.txn(&txn).await?;
-            let states = answer.op_responses().into_iter().map(|response| match response {
-                TxnOpResponse::Get(get) => LockState::of(created(get.kvs()).map(number), true),
-                _ => LockState::Unclear,
-            });
+            let response = self.etcd.txn(&txn).await?;
+            let states = response
+                .op_responses()
+                .into_iter()
+                .map(|response| match response {
+                    TxnOpResponse::Get(get) => LockState::of(created(get.kvs()).map(token_of), true),
+                    _ => LockState::Unclear,
+                });
             let mut states: Vec<_> = states.collect();
             self.add_single_keys(locks, &mut states).await?;
             Ok(states)
@@ -57,7 +60,7 @@ impl Observer for EtcdObserver {
     }
 
     /// The end of a holder takes a revision too, so the watch's mark is not above it.
-    fn ceiling<'a>(&'a mut self, prefix: &'a str) -> Doing<'a, Option<Token>> {
+    fn ceiling<'a>(&'a mut self, prefix: &'a str) -> BoxFuture<'a, Option<Token>> {
         Box::pin(async move {
             let (revision, [_]) = self.etcd.read([TxnOp::get(format!("{prefix}\0"), None)]).await?;
             Ok(Some(Token(revision.unsigned_abs().into())))
@@ -69,17 +72,17 @@ impl Observer for EtcdObserver {
         100
     }
 
-    fn changes<'a>(&'a mut self, prefix: &'a str) -> Doing<'a, Changes> {
+    fn changes<'a>(&'a mut self, prefix: &'a str) -> BoxFuture<'a, LockChanges> {
         Box::pin(async {
             let Some(revision) = self.revision else {
                 return self.list(prefix).await;
             };
-            match self.next_news(prefix, revision).await? {
-                News::Answer(answer) => Ok(Changes::Some(self.apply(&answer))),
-                News::Nothing => Ok(Changes::Some(Vec::new())),
-                News::Gap => {
+            match self.next_watch_outcome(prefix, revision).await? {
+                WatchOutcome::Response(response) => Ok(LockChanges::Some(self.apply(&response))),
+                WatchOutcome::Nothing => Ok(LockChanges::Some(Vec::new())),
+                WatchOutcome::Gap => {
                     (self.revision, self.watch) = (None, None);
-                    sleep(Pause::jittered(PAUSE)).await;
+                    sleep(Backoff::jittered(PAUSE)).await;
                     self.list(prefix).await
                 }
             }
@@ -88,28 +91,28 @@ impl Observer for EtcdObserver {
 }
 
 /// What a watch has brought.
-enum News {
-    Answer(WatchResponse),
+enum WatchOutcome {
+    Response(WatchResponse),
     Nothing,
     /// The history was compacted, or the cluster was restored from a backup.
     Gap,
 }
 
 impl EtcdObserver {
-    pub(super) fn new(etcd: Cluster) -> EtcdObserver {
+    pub(super) fn new(etcd: EtcdLockCluster) -> EtcdObserver {
         EtcdObserver {
             etcd,
             queues: HashMap::new(),
             leased: HashMap::new(),
             only_lock: None,
-            is_wide: false,
+            watches_lock_key: false,
             revision: None,
             watch: None,
         }
     }
 
     /// Replaces the states of the locks without a queue. A holder that was there during both reads is found.
-    async fn add_single_keys(&self, locks: &[String], states: &mut [LockState]) -> Result<(), Trouble> {
+    async fn add_single_keys(&self, locks: &[String], states: &mut [LockState]) -> Result<(), LockError> {
         let all = locks.iter().map(String::as_str).zip(states);
         let (names, states): (Vec<_>, Vec<_>) = all
             .filter(|(name, state)| **state == LockState::Free(None) && !name.is_empty())
@@ -117,10 +120,10 @@ impl EtcdObserver {
         if names.is_empty() {
             return Ok(());
         }
-        let keys = one_key::read(&self.etcd, &names).await?.unwrap_or_default();
+        let keys = single_key::read(&self.etcd, &names).await?.unwrap_or_default();
         for (state, key) in states.into_iter().zip(keys) {
             let Some(key) = key else { continue };
-            *state = one_key::state_of(&key);
+            *state = single_key::state_of(&key);
             match state {
                 LockState::Held(_) => {}
                 LockState::Free(_) => warn(NO_LEASE),
@@ -131,7 +134,7 @@ impl EtcdObserver {
     }
 
     /// Reads all keys in pages, as they are at one revision.
-    async fn list(&mut self, prefix: &str) -> Result<Changes, Trouble> {
+    async fn list(&mut self, prefix: &str) -> Result<LockChanges, LockError> {
         self.queues.clear();
         self.leased.clear();
         let end = end_of(prefix);
@@ -149,7 +152,7 @@ impl EtcdObserver {
             }
             for key in &self.with_leases(page.kvs(), revision).await? {
                 self.enqueue(key);
-                self.note_lease(key);
+                self.record_leased_key(key);
             }
             match page.kvs().last() {
                 Some(last) if page.more() => after = last.key().to_vec(),
@@ -158,29 +161,29 @@ impl EtcdObserver {
         }
         self.revision = Some(revision);
         let locks = self.queues.keys().chain(self.leased.keys());
-        Ok(Changes::All(
+        Ok(LockChanges::All(
             locks.map(|lock| (lock.clone(), self.state(lock))).collect(),
         ))
     }
 
     /// Reads the key of `only_lock`, if this user may watch it together with the queue. Returns the revision, or 0.
-    async fn list_only_lock(&mut self, prefix: &str) -> Result<i64, Trouble> {
+    async fn list_only_lock(&mut self, prefix: &str) -> Result<i64, LockError> {
         let Some(lock) = self.only_lock.clone() else {
             return Ok(0);
         };
         let whole = GetOptions::new().with_range(end_of(prefix)).with_count_only();
         let txn = Txn::new().and_then([TxnOp::get(&*lock, None), TxnOp::get(&*lock, Some(whole))]);
-        let answer = self.etcd.txn_if_allowed(&txn).await?;
-        self.is_wide = answer.is_some();
-        let Some(answer) = answer else { return Ok(0) };
-        if let Some(TxnOpResponse::Get(own)) = answer.op_responses().first() {
-            own.kvs().iter().for_each(|key| self.note_lease(key));
+        let response = self.etcd.txn_if_allowed(&txn).await?;
+        self.watches_lock_key = response.is_some();
+        let Some(response) = response else { return Ok(0) };
+        if let Some(TxnOpResponse::Get(own)) = response.op_responses().first() {
+            own.kvs().iter().for_each(|key| self.record_leased_key(key));
         }
-        Ok(answer.header().map_or(0, |header| header.revision()))
+        Ok(response.header().map_or(0, |header| header.revision()))
     }
 
     /// etcd 3.7 leaves the leases out of a list of keys, unless that is sorted by the values.
-    async fn with_leases(&self, page: &[KeyValue], revision: i64) -> Result<Vec<KeyValue>, Trouble> {
+    async fn with_leases(&self, page: &[KeyValue], revision: i64) -> Result<Vec<KeyValue>, LockError> {
         let Some((first, last)) = page.first().zip(page.last()) else {
             return Ok(Vec::new());
         };
@@ -196,16 +199,16 @@ impl EtcdObserver {
     }
 
     /// Waits for the watch's next message. A watch that broke is continued after `revision`.
-    async fn next_news(&mut self, prefix: &str, revision: i64) -> Result<News, Trouble> {
+    async fn next_watch_outcome(&mut self, prefix: &str, revision: i64) -> Result<WatchOutcome, LockError> {
         let mut quiet = None;
         if let Some((mut watch, connection)) = self.watch.take() {
             match timeout(QUIET_MAX, watch.message()).await {
-                Ok(Ok(Some(answer))) if answer.canceled() => return Ok(News::Gap),
-                Ok(Ok(Some(answer))) => {
+                Ok(Ok(Some(response))) if response.canceled() => return Ok(WatchOutcome::Gap),
+                Ok(Ok(Some(response))) => {
                     self.watch = Some((watch, connection));
-                    return Ok(News::Answer(answer));
+                    return Ok(WatchOutcome::Response(response));
                 }
-                Ok(_broken) => sleep(Pause::jittered(PAUSE)).await,
+                Ok(_broken) => sleep(Backoff::jittered(PAUSE)).await,
                 Err(_quiet) => quiet = Some((watch, connection)),
             }
         }
@@ -213,24 +216,24 @@ impl EtcdObserver {
         // doesn't answer a request for progress while nothing was written since the watch began.
         let (present, [_]) = self.etcd.read([TxnOp::get(format!("{prefix}\0"), None)]).await?;
         if present < revision {
-            return Ok(News::Gap);
+            return Ok(WatchOutcome::Gap);
         }
         self.watch = quiet.filter(|(_, connection)| *connection == self.etcd.last_connection());
         if self.watch.is_none() {
             let options = WatchOptions::new().with_start_revision(revision + 1);
-            let (start, options) = match self.only_lock.as_deref().filter(|_| self.is_wide) {
+            let (start, options) = match self.only_lock.as_deref().filter(|_| self.watches_lock_key) {
                 Some(lock) => (lock, options.with_range(end_of(prefix))),
                 None => (prefix, options.with_prefix()),
             };
             let watch = self.etcd.watch(start.as_bytes(), options).await?;
             self.watch = Some((watch, self.etcd.last_connection()));
         }
-        Ok(News::Nothing)
+        Ok(WatchOutcome::Nothing)
     }
 
-    fn apply(&mut self, answer: &WatchResponse) -> Vec<(String, LockState)> {
+    fn apply(&mut self, response: &WatchResponse) -> Vec<(String, LockState)> {
         let mut changes = Vec::new();
-        for (kind, key) in answer
+        for (kind, key) in response
             .events()
             .iter()
             .filter_map(|event| Some((event.event_type(), event.kv()?)))
@@ -240,11 +243,13 @@ impl EtcdObserver {
                 continue;
             }
             changes.extend(self.change_own_lock(kind, key));
-            let Some((lock, place)) = split(key) else { continue };
+            let Some((lock, suffix)) = split(key) else {
+                continue;
+            };
             let before = self.holder(lock);
             match kind {
                 EventType::Put => self.enqueue(key),
-                EventType::Delete => self.dequeue(lock, place),
+                EventType::Delete => self.dequeue(lock, suffix),
             }
             let holder = self.holder(lock);
             if holder != before {
@@ -263,17 +268,17 @@ impl EtcdObserver {
         let before = self.state(lock);
         self.leased.remove(lock);
         if kind == EventType::Put {
-            self.note_lease(key);
+            self.record_leased_key(key);
         }
         let state = self.state(lock);
         (state != before).then(|| (lock.to_owned(), state))
     }
 
-    fn note_lease(&mut self, key: &KeyValue) {
+    fn record_leased_key(&mut self, key: &KeyValue) {
         if let Ok(lock) = key.key_str()
             && key.lease() != 0
         {
-            self.leased.insert(lock.to_owned(), one_key::state_of(key));
+            self.leased.insert(lock.to_owned(), single_key::state_of(key));
         }
     }
 
@@ -284,27 +289,27 @@ impl EtcdObserver {
             .unwrap_or(LockState::Free(None))
     }
 
-    fn holder(&self, lock: &str) -> Option<Number> {
-        self.queues.get(lock).map(|queue| number(queue[0].0))
+    fn holder(&self, lock: &str) -> Option<LockToken> {
+        self.queues.get(lock).map(|queue| token_of(queue[0].0))
     }
 
     fn enqueue(&mut self, key: &KeyValue) {
-        let Some((lock, place)) = split(key) else { return };
+        let Some((lock, suffix)) = split(key) else { return };
         let queue = self
             .queues
             .entry(lock.to_owned())
             .or_insert_with(|| Vec::with_capacity(1));
-        let entry = (key.create_revision(), place.into());
+        let entry = (key.create_revision(), suffix.into());
         if let Err(at) = queue.binary_search(&entry) {
             queue.insert(at, entry);
         }
     }
 
-    fn dequeue(&mut self, lock: &str, place: &str) {
+    fn dequeue(&mut self, lock: &str, suffix: &str) {
         let Some(queue) = self.queues.get_mut(lock) else {
             return;
         };
-        queue.retain(|(_, other)| **other != *place);
+        queue.retain(|(_, other)| **other != *suffix);
         if queue.is_empty() {
             self.queues.remove(lock);
         }
@@ -326,8 +331,8 @@ fn end_of(prefix: &str) -> Vec<u8> {
     [prefix.as_bytes(), &[0xFF]].concat()
 }
 
-fn number(revision: i64) -> Number {
-    Number::of(revision.unsigned_abs())
+fn token_of(revision: i64) -> LockToken {
+    LockToken::of(revision.unsigned_abs())
 }
 
 const PAGE: i64 = 5000;

@@ -2,7 +2,7 @@
 //! it means the same in each environment.
 
 use super::super::variable;
-use crate::net::ClientFiles;
+use crate::net::ClientTlsFiles;
 
 /// For `etcd://`.
 pub(super) fn without_tls() -> Option<String> {
@@ -18,7 +18,7 @@ pub(super) fn without_tls() -> Option<String> {
 }
 
 /// For `etcds://`, which uses these files.
-pub(super) fn with_tls(files: &ClientFiles) -> Vec<String> {
+pub(super) fn with_tls(files: &ClientTlsFiles) -> Vec<String> {
     let mut warnings = Vec::new();
     if files.pair.is_none() && variable(CERTIFICATE).or_else(|| variable(KEY)).is_some() {
         warnings.push(format!(

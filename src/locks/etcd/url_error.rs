@@ -20,9 +20,9 @@ pub(crate) enum EtcdUrlError {
     FilesWithoutTls,
     #[error("the options cert and key need each other; give both")]
     HalfPair,
-    #[error("{place}: {path}: {error}")]
+    #[error("{setting}: {path}: {error}")]
     TlsFile {
-        place: String,
+        setting: String,
         path: String,
         error: io::Error,
     },

@@ -10,49 +10,52 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 
-use crate::net::{ClientTls, HttpClient, Stream, dial};
+use crate::net::{ClientTls, HttpClient, NetStream, dial};
 
-pub(super) struct Client {
+pub(super) struct ApiServerClient {
     server: Uri,
     tls: Option<Arc<ClientTls>>,
     idle: Mutex<Vec<(HttpClient, Instant)>>,
 }
 
 /// The answer's body ends when the connection is dropped.
-type Sent = (Response<Incoming>, HttpClient);
+type ResponseAndConnection = (Response<Incoming>, HttpClient);
 
-impl Client {
-    pub(super) fn new(server: Uri, tls: Option<Arc<ClientTls>>) -> Client {
+impl ApiServerClient {
+    pub(super) fn new(server: Uri, tls: Option<Arc<ClientTls>>) -> ApiServerClient {
         let idle = Mutex::default();
-        Client { server, tls, idle }
+        ApiServerClient { server, tls, idle }
     }
 
     /// `None` if no connection is idle, or if the server has closed it. All our requests may be sent twice.
-    pub(super) async fn send_on_idle(&self, request: Request<Full<Bytes>>) -> Option<Sent> {
+    pub(super) async fn send_on_idle(&self, request: Request<Full<Bytes>>) -> Option<ResponseAndConnection> {
         let idle = self.idle.lock().pop();
         let (mut connection, _) = idle.filter(|(_, since)| since.elapsed() < IDLE_MAX)?;
         connection.ready().await.ok()?;
         Some((connection.send(request).await.ok()?, connection))
     }
 
-    pub(super) async fn send_on_new(&self, request: Request<Full<Bytes>>) -> io::Result<Sent> {
+    pub(super) async fn send_on_new(
+        &self,
+        request: Request<Full<Bytes>>,
+    ) -> io::Result<ResponseAndConnection> {
         let mut connection = HttpClient::new(self.connect().await?).await?;
         Ok((connection.send(request).await?, connection))
     }
 
     /// Takes back a connection whose answer has been read to its end.
-    pub(super) fn keep(&self, connection: HttpClient) {
+    pub(super) fn return_to_pool(&self, connection: HttpClient) {
         self.idle.lock().push((connection, Instant::now()));
     }
 
-    pub(super) async fn connect(&self) -> io::Result<Stream> {
+    pub(super) async fn connect(&self) -> io::Result<NetStream> {
         let host = self.server.host().unwrap_or_default().trim_matches(['[', ']']);
         let usual_port = if self.tls.is_some() { 443 } else { 80 };
         let socket = dial((host, self.server.port_u16().unwrap_or(usual_port))).await?;
         socket.set_nodelay(true)?;
         match &self.tls {
             Some(tls) => tls.for_host(host).connect(socket).await,
-            None => Ok(Stream::tcp(socket)),
+            None => Ok(NetStream::tcp(socket)),
         }
     }
 }

@@ -9,33 +9,33 @@ use http::header::{AUTHORIZATION, HOST};
 use http::request::Builder;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::client::Client;
-use super::credentials::{Config, Source};
-use super::kubeconfig::{User, data_or_file};
-use super::plugin::Plugin;
+use super::client::ApiServerClient;
+use super::credentials::{ContextConfig, KubeconfigSource};
+use super::kubeconfig::{KubeconfigUser, data_or_file};
+use super::plugin::CredentialPlugin;
 use super::record::is_namespace;
 use crate::clients::tls::warn_of_renewal;
-use crate::locks::Trouble;
-use crate::net::{Check, Checked, ClientTls, Contents, Like};
+use crate::locks::LockError;
+use crate::net::{CertRules, CertVerifier, ClientTls, FileContents, VerifyLevel};
 
 /// It reads no file before its first use.
-pub(super) struct Connection {
-    source: Source,
+pub(super) struct ApiConnection {
+    source: KubeconfigSource,
     /// It never changes once it is known.
     namespace: Option<String>,
-    config: Option<Config>,
+    config: Option<ContextConfig>,
     /// With the plugin's certificate that it shows. `None` if the files have to be read again.
-    client: Option<(Arc<Client>, Option<String>)>,
+    client: Option<(Arc<ApiServerClient>, Option<String>)>,
     /// That of the last client. It stays in use while a certificate and its key are replaced.
     last_tls: Option<Arc<ClientTls>>,
-    plugin: Plugin,
+    plugin: CredentialPlugin,
     /// The last text of the token file.
     token: Option<String>,
 }
 
 /// All that one request needs.
-pub(super) struct Route {
-    pub(super) client: Arc<Client>,
+pub(super) struct ApiRequestContext {
+    pub(super) client: Arc<ApiServerClient>,
     /// `HOST:PORT`, for messages.
     pub(super) server: String,
     /// The path of the namespace's Leases.
@@ -44,15 +44,15 @@ pub(super) struct Route {
     pub(super) request: Builder,
 }
 
-impl Connection {
-    pub(super) fn new(source: Source, namespace: Option<String>) -> Connection {
-        Connection {
+impl ApiConnection {
+    pub(super) fn new(source: KubeconfigSource, namespace: Option<String>) -> ApiConnection {
+        ApiConnection {
             source,
             namespace,
             config: None,
             client: None,
             last_tls: None,
-            plugin: Plugin::default(),
+            plugin: CredentialPlugin::default(),
             token: None,
         }
     }
@@ -62,17 +62,17 @@ impl Connection {
         self.client = None;
     }
 
-    /// Like [`Connection::reset`], and a plugin is run again.
+    /// Like [`ApiConnection::reset`], and a plugin is run again.
     pub(super) fn forget_credentials(&mut self) {
         self.reset();
         self.plugin.forget();
     }
 
-    pub(super) async fn route(&mut self) -> Result<Route, Trouble> {
+    pub(super) async fn request_context(&mut self) -> Result<ApiRequestContext, LockError> {
         if self.client.is_none() {
             match self.source.load() {
                 Ok(config) => self.config = Some(config),
-                Err(error) if self.config.is_none() => return Err(Trouble::refused(error)),
+                Err(error) if self.config.is_none() => return Err(LockError::refused(error)),
                 // The file may be half written, or removed since the start.
                 Err(_) => {}
             }
@@ -83,7 +83,7 @@ impl Connection {
             (None, "") => "default".into(),
             (None, namespace) if is_namespace(namespace) => namespace.into(),
             (None, _) => {
-                return Err(Trouble::Refused(
+                return Err(LockError::Refused(
                     "the context's namespace is no valid name; give one in the URL".into(),
                 ));
             }
@@ -98,7 +98,7 @@ impl Connection {
             match std::fs::read_to_string(file) {
                 Ok(text) if !text.trim().is_empty() => self.token = Some(text),
                 Err(error) if self.token.is_none() => {
-                    return Err(Trouble::Refused(format!(
+                    return Err(LockError::Refused(format!(
                         "the token file {file} can't be read: {error}"
                     )));
                 }
@@ -127,7 +127,7 @@ impl Connection {
             .map_or("", |authority| authority.as_str());
         let server = authority.rsplit('@').next().unwrap_or_default();
         let base = config.server.path().trim_end_matches('/');
-        Ok(Route {
+        Ok(ApiRequestContext {
             client,
             server: server.to_owned(),
             path: format!("{base}/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases"),
@@ -137,27 +137,27 @@ impl Connection {
 }
 
 fn client_of(
-    config: &Config,
+    config: &ContextConfig,
     issued: Option<(&String, &String)>,
     last_tls: &mut Option<Arc<ClientTls>>,
-) -> Result<Client, Trouble> {
+) -> Result<ApiServerClient, LockError> {
     let server = config.server.clone();
     if server.scheme_str() == Some("http") {
-        return Ok(Client::new(server, None));
+        return Ok(ApiServerClient::new(server, None));
     }
     match tls_of(config, issued) {
         Ok(tls) => *last_tls = Some(Arc::new(tls)),
         Err(error) if last_tls.is_some() => warn_of_renewal(&error.to_string()),
         Err(error) => {
-            return Err(Trouble::Refused(format!(
+            return Err(LockError::Refused(format!(
                 "the certificates or credentials for Kubernetes can't be used: {error}"
             )));
         }
     }
-    Ok(Client::new(server, last_tls.clone()))
+    Ok(ApiServerClient::new(server, last_tls.clone()))
 }
 
-fn tls_of(config: &Config, issued: Option<(&String, &String)>) -> Result<ClientTls, Box<dyn Error>> {
+fn tls_of(config: &ContextConfig, issued: Option<(&String, &String)>) -> Result<ClientTls, Box<dyn Error>> {
     let cluster = &config.cluster;
     let user = &config.user;
     let (certificate, key) = match issued {
@@ -174,7 +174,7 @@ fn tls_of(config: &Config, issued: Option<(&String, &String)>) -> Result<ClientT
     if certificate.is_some() != key.is_some() {
         return Err("the user needs both client-certificate and client-key, or neither".into());
     }
-    let mut contents = Contents(Vec::new());
+    let mut contents = FileContents(Vec::new());
     for (role, name, pem) in [
         ("ca_file", "certificate-authority", config.authorities.clone()),
         ("cert_file", "client-certificate", certificate),
@@ -184,17 +184,17 @@ fn tls_of(config: &Config, issued: Option<(&String, &String)>) -> Result<ClientT
     }
     let name = Some(&*cluster.tls_server_name).filter(|name| !name.is_empty());
     let checked = if cluster.insecure_skip_tls_verify {
-        Checked::Nothing
+        VerifyLevel::Nothing
     } else {
-        Checked::OriginAndName
+        VerifyLevel::OriginAndName
     };
-    let tls = Check::new(&contents, Like::Go, checked)
+    let tls = CertVerifier::new(&contents, CertRules::Go, checked)
         .and_then(|check| ClientTls::of_contents(contents, check, name, Some("http/1.1")))
-        .map_err(|unfit| unfit.for_options("certificate-authority", "client-certificate"))?;
+        .map_err(|invalid| invalid.for_options("certificate-authority", "client-certificate"))?;
     Ok(tls)
 }
 
-fn request_of(user: &User, token: Option<&str>) -> Result<Builder, Trouble> {
+fn request_of(user: &KubeconfigUser, token: Option<&str>) -> Result<Builder, LockError> {
     let mut request = Builder::new();
     let authorization = match user.auth_provider["config"]["id-token"].as_str() {
         None if !user.username.is_empty() && !user.password.is_empty() => {
@@ -205,7 +205,7 @@ fn request_of(user: &User, token: Option<&str>) -> Result<Builder, Trouble> {
     };
     if let Some(authorization) = authorization {
         let value = HeaderValue::try_from(authorization)
-            .map_err(|_| Trouble::Refused("the token for Kubernetes must be one line of text".into()))?;
+            .map_err(|_| LockError::Refused("the token for Kubernetes must be one line of text".into()))?;
         request = request.header(AUTHORIZATION, value);
     }
     let mut others = vec![("user".to_owned(), &user.r#as), ("uid".into(), &user.as_uid)];

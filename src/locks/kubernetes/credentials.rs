@@ -5,12 +5,14 @@ use std::path::{Path, PathBuf};
 
 use http::Uri;
 
-use super::kubeconfig::{Cluster, Kubeconfig, KubeconfigError, Named, User, data_or_file};
+use super::kubeconfig::{
+    Kubeconfig, KubeconfigCluster, KubeconfigEntry, KubeconfigError, KubeconfigUser, data_or_file,
+};
 use crate::endpoint::{variable, variable_os};
 
-/// Where the settings are. After the first [`Source::load`] it names one context, so that
+/// Where the settings are. After the first [`KubeconfigSource::load`] it names one context, so that
 /// `kubectl config use-context` can't move a client to another cluster.
-pub(super) enum Source {
+pub(super) enum KubeconfigSource {
     /// The options of the URL.
     Options {
         kubeconfig: Option<PathBuf>,
@@ -24,11 +26,11 @@ pub(super) enum Source {
 }
 
 /// The settings of one context.
-pub(super) struct Config {
+pub(super) struct ContextConfig {
     pub(super) server: Uri,
     pub(super) authorities: Option<Vec<u8>>,
-    pub(super) cluster: Cluster,
-    pub(super) user: User,
+    pub(super) cluster: KubeconfigCluster,
+    pub(super) user: KubeconfigUser,
     pub(super) namespace: String,
 }
 
@@ -59,24 +61,26 @@ pub(super) enum CredentialsError {
     #[error("the kubeconfig has no context {name:?}; `kubectl config get-contexts` lists them")]
     UnknownContext { name: String },
     #[error("the kubeconfig's context {name:?} can't be used: {error}")]
-    UnfitContext { name: String, error: io::Error },
+    InvalidContext { name: String, error: io::Error },
 }
 
-impl Source {
+impl KubeconfigSource {
     /// Reads the files. It connects to nothing and runs nothing.
-    pub(super) fn load(&mut self) -> Result<Config, CredentialsError> {
+    pub(super) fn load(&mut self) -> Result<ContextConfig, CredentialsError> {
         match self {
-            Source::Options { kubeconfig, context } => {
+            KubeconfigSource::Options { kubeconfig, context } => {
                 *self = find(kubeconfig.as_deref(), context.as_deref())?;
                 self.load()
             }
-            Source::Files { files, context } => of_context(Kubeconfig::read(files)?, context),
-            Source::ServiceAccount => of_pod().map_err(|error| CredentialsError::ServiceAccount { error }),
+            KubeconfigSource::Files { files, context } => of_context(Kubeconfig::read(files)?, context),
+            KubeconfigSource::ServiceAccount => {
+                of_pod().map_err(|error| CredentialsError::ServiceAccount { error })
+            }
         }
     }
 }
 
-fn find(kubeconfig: Option<&Path>, context: Option<&str>) -> Result<Source, CredentialsError> {
+fn find(kubeconfig: Option<&Path>, context: Option<&str>) -> Result<KubeconfigSource, CredentialsError> {
     let files: Vec<PathBuf> = match (kubeconfig, variable_os("KUBECONFIG"), variable_os("HOME")) {
         (Some(file), ..) => vec![file.into()],
         (None, Some(list), _) => std::env::split_paths(&list)
@@ -91,16 +95,18 @@ fn find(kubeconfig: Option<&Path>, context: Option<&str>) -> Result<Source, Cred
     let current = Some(all.current_context).filter(|context| !context.is_empty());
     let is_in_pod = variable("KUBERNETES_SERVICE_HOST").is_some();
     match context.map(str::to_owned).or(current) {
-        Some(context) if !files.is_empty() => Ok(Source::Files { files, context }),
-        None if is_in_pod && kubeconfig.is_none() && all.clusters.is_empty() => Ok(Source::ServiceAccount),
+        Some(context) if !files.is_empty() => Ok(KubeconfigSource::Files { files, context }),
+        None if is_in_pod && kubeconfig.is_none() && all.clusters.is_empty() => {
+            Ok(KubeconfigSource::ServiceAccount)
+        }
         _ if files.is_empty() => Err(CredentialsError::NotFound),
         _ => Err(CredentialsError::NoCurrentContext),
     }
 }
 
-fn of_context(all: Kubeconfig, name: &str) -> Result<Config, CredentialsError> {
-    let find = |list: Vec<Named>, name: &str| list.into_iter().find(|named| named.name == name);
-    let Some(Named { context, .. }) = find(all.contexts, name) else {
+fn of_context(all: Kubeconfig, name: &str) -> Result<ContextConfig, CredentialsError> {
+    let find = |list: Vec<KubeconfigEntry>, name: &str| list.into_iter().find(|named| named.name == name);
+    let Some(KubeconfigEntry { context, .. }) = find(all.contexts, name) else {
         return Err(CredentialsError::UnknownContext {
             name: name.to_owned(),
         });
@@ -110,11 +116,12 @@ fn of_context(all: Kubeconfig, name: &str) -> Result<Config, CredentialsError> {
     if !cluster.proxy_url.is_empty() {
         return Err(CredentialsError::Proxy);
     }
-    let config =
-        Config::new(cluster, user, context.namespace).map_err(|error| CredentialsError::UnfitContext {
+    let config = ContextConfig::new(cluster, user, context.namespace).map_err(|error| {
+        CredentialsError::InvalidContext {
             name: name.to_owned(),
             error,
-        })?;
+        }
+    })?;
     let provider = &config.user.auth_provider;
     if !provider.is_null() && (provider["name"] != "oidc" || !provider["config"]["id-token"].is_string()) {
         return Err(CredentialsError::AuthProvider);
@@ -122,28 +129,28 @@ fn of_context(all: Kubeconfig, name: &str) -> Result<Config, CredentialsError> {
     Ok(config)
 }
 
-fn of_pod() -> io::Result<Config> {
+fn of_pod() -> io::Result<ContextConfig> {
     let file = |name: &str| format!("/var/run/secrets/kubernetes.io/serviceaccount/{name}");
     let set = |name: &str| variable(name).ok_or_else(|| io::Error::other(format!("{name} is not set")));
     let host = set("KUBERNETES_SERVICE_HOST")?;
     let port = set("KUBERNETES_SERVICE_PORT")?;
-    let mut cluster = Cluster::default();
-    let mut user = User::default();
+    let mut cluster = KubeconfigCluster::default();
+    let mut user = KubeconfigUser::default();
     cluster.server = match host.parse::<std::net::Ipv6Addr>() {
         Ok(_) => format!("https://[{host}]:{port}"),
         Err(_) => format!("https://{host}:{port}"),
     };
     (cluster.certificate_authority, user.token_file) = (file("ca.crt"), file("token"));
-    Config::new(cluster, user, std::fs::read_to_string(file("namespace"))?)
+    ContextConfig::new(cluster, user, std::fs::read_to_string(file("namespace"))?)
 }
 
-impl Config {
-    fn new(cluster: Cluster, user: User, namespace: String) -> io::Result<Config> {
+impl ContextConfig {
+    fn new(cluster: KubeconfigCluster, user: KubeconfigUser, namespace: String) -> io::Result<ContextConfig> {
         let server: Uri = cluster.server.parse().unwrap_or_default();
         let user = match server.scheme_str() {
             Some("https") => user,
             // Like kubectl, it sends no credentials without TLS.
-            Some("http") => User::default(),
+            Some("http") => KubeconfigUser::default(),
             _ => {
                 return Err(io::Error::other(
                     "it needs a cluster with a server such as https://HOST:6443",
@@ -153,7 +160,7 @@ impl Config {
         let data = &cluster.certificate_authority_data;
         let file = &cluster.certificate_authority;
         let authorities = data_or_file("certificate-authority", data, file)?;
-        Ok(Config {
+        Ok(ContextConfig {
             server,
             authorities,
             cluster,

@@ -7,37 +7,40 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use self::terms::Terms;
-use super::api::{Api, Event, Watch, WatchError};
-use super::record::Record;
+use self::terms::TermTracker;
+use super::api::{LeaseApi, LeaseEvent, LeaseWatch, LeaseWatchError};
+use super::record::LeaseRecord;
 use super::term::STEPS_MAX;
 use super::url_error::KubernetesUrlError;
 use crate::clients::warnings::warn;
 use crate::endpoint::lock_url::LockUrl;
-use crate::locks::{Candidacy, Doing, Election, Identity, Trouble};
+use crate::locks::{BoxFuture, Candidacy, ElectionFollower, IdentityPattern, LockError};
 
 struct LeaseElection {
-    api: Api,
+    api: LeaseApi,
     name: String,
-    terms: Terms,
+    terms: TermTracker,
     /// It goes on from the last version that `terms` has seen.
-    watch: Option<Watch>,
+    watch: Option<LeaseWatch>,
     /// No watch can go on from that version.
     has_gap: bool,
 }
 
-pub(super) fn follow(url: &LockUrl, identity: Identity) -> Result<Box<dyn Election>, KubernetesUrlError> {
+pub(super) fn follow(
+    url: &LockUrl,
+    identity: IdentityPattern,
+) -> Result<Box<dyn ElectionFollower>, KubernetesUrlError> {
     Ok(Box::new(LeaseElection {
-        api: Api::new(url, PACE)?,
+        api: LeaseApi::new(url, HEDGE_DELAY)?,
         name: url.name.clone(),
-        terms: Terms::new(identity),
+        terms: TermTracker::new(identity),
         watch: None,
         has_gap: false,
     }))
 }
 
-impl Election for LeaseElection {
-    fn begin(&mut self) -> Doing<'_, ()> {
+impl ElectionFollower for LeaseElection {
+    fn begin(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             // Each of the three verbs is used once, so that a missing right shows before the command starts.
             self.api.get(&self.name).await?;
@@ -48,11 +51,11 @@ impl Election for LeaseElection {
         })
     }
 
-    fn ask(&mut self) -> Doing<'_, Candidacy> {
+    fn candidacy(&mut self) -> BoxFuture<'_, Candidacy> {
         Box::pin(async {
             if !self.terms.is_over() {
                 let now = self.api.get(&self.name).await?;
-                let has_caught_up = timeout(PACE, self.watch_until(now.as_ref())).await;
+                let has_caught_up = timeout(HEDGE_DELAY, self.watch_until(now.as_ref())).await;
                 if !matches!(has_caught_up, Ok(Ok(()))) {
                     self.watch = None;
                     self.read_history().await?;
@@ -68,12 +71,12 @@ impl Election for LeaseElection {
         })
     }
 
-    fn changed(&mut self) -> Doing<'_, ()> {
+    fn changed(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             let before = self.terms.candidacy();
             let watching = async {
                 while self.terms.candidacy() == before {
-                    self.see_next().await?;
+                    self.apply_next_event().await?;
                 }
                 Ok(())
             };
@@ -85,39 +88,39 @@ impl Election for LeaseElection {
 
 impl LeaseElection {
     /// Sees all writes up to the one that has left the Lease in this state.
-    async fn watch_until(&mut self, now: Option<&Record>) -> Result<(), Trouble> {
+    async fn watch_until(&mut self, now: Option<&LeaseRecord>) -> Result<(), LockError> {
         while self.has_gap || !self.terms.is_at(now) {
-            self.see_next().await?;
+            self.apply_next_event().await?;
         }
         Ok(())
     }
 
-    async fn see_next(&mut self) -> Result<(), Trouble> {
+    async fn apply_next_event(&mut self) -> Result<(), LockError> {
         match self.next_event().await {
-            Ok(Some(Event::Written(record))) => self.terms.see(record.version, Some(record)),
-            Ok(Some(Event::Deleted(record))) => self.terms.see(record.version, None),
+            Ok(Some(LeaseEvent::Written(record))) => self.terms.apply_write(record.version, Some(record)),
+            Ok(Some(LeaseEvent::Deleted(record))) => self.terms.apply_write(record.version, None),
             // It may have ended the term, so no later write counts.
-            Ok(Some(Event::Unreadable(lease))) => {
+            Ok(Some(LeaseEvent::Unreadable(lease))) => {
                 (self.watch, self.has_gap) = (None, true);
                 return Err(lease.into());
             }
-            Ok(Some(Event::Bookmark(version))) => self.terms.pass(version),
+            Ok(Some(LeaseEvent::Bookmark(version))) => self.terms.advance_to(version),
             Ok(None) => {
                 self.watch = None;
                 // A server that stops ends each watch at once.
-                sleep(PACE / 20).await;
+                sleep(HEDGE_DELAY / 20).await;
             }
-            Err(miss) => {
-                (self.watch, self.has_gap) = (None, matches!(miss, WatchError::Compacted));
-                return Err(miss.into());
+            Err(error) => {
+                (self.watch, self.has_gap) = (None, matches!(error, LeaseWatchError::Compacted));
+                return Err(error.into());
             }
         }
         Ok(())
     }
 
-    async fn next_event(&mut self) -> Result<Option<Event>, WatchError> {
+    async fn next_event(&mut self) -> Result<Option<LeaseEvent>, LeaseWatchError> {
         let watch = match &mut self.watch {
-            _ if self.has_gap => return Err(WatchError::Compacted),
+            _ if self.has_gap => return Err(LeaseWatchError::Compacted),
             Some(watch) => watch,
             none => none.insert(self.api.watch(Some(&self.name), self.terms.version()).await?),
         };
@@ -125,7 +128,7 @@ impl LeaseElection {
     }
 
     /// Sees all writes up to now without a watch. A server that has just started has none of them in its cache.
-    async fn read_history(&mut self) -> Result<(), Trouble> {
+    async fn read_history(&mut self) -> Result<(), LockError> {
         let mut now = self.api.list(Some(&self.name), None).await?;
         let present = now.records.pop();
         let seen = self.terms.version();
@@ -142,8 +145,8 @@ impl LeaseElection {
             at = since - 1;
             state = match self.api.list(Some(&self.name), Some(at)).await {
                 Ok(mut listing) if unseen.len() < STEPS_MAX => listing.records.pop(),
-                Ok(_) | Err(WatchError::Compacted) => break at == seen,
-                Err(WatchError::Trouble(trouble)) => return Err(trouble),
+                Ok(_) | Err(LeaseWatchError::Compacted) => break at == seen,
+                Err(LeaseWatchError::Service(error)) => return Err(error),
             };
         };
         if !is_whole {
@@ -151,14 +154,14 @@ impl LeaseElection {
             self.terms.skip_to(version, state);
         }
         for (version, state) in unseen.into_iter().rev() {
-            self.terms.see(version, state);
+            self.terms.apply_write(version, state);
         }
-        self.terms.pass(now.version);
+        self.terms.advance_to(now.version);
         self.has_gap = false;
         Ok(())
     }
 }
 
 /// How long an answer usually takes at most.
-const PACE: Duration = Duration::from_secs(1);
+const HEDGE_DELAY: Duration = Duration::from_secs(1);
 const QUIET_MAX: Duration = Duration::from_secs(5);

@@ -15,27 +15,27 @@ use crate::base::encoding::text_of;
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub(super) struct Kubeconfig {
-    pub(super) clusters: Vec<Named>,
-    pub(super) users: Vec<Named>,
-    pub(super) contexts: Vec<Named>,
+    pub(super) clusters: Vec<KubeconfigEntry>,
+    pub(super) users: Vec<KubeconfigEntry>,
+    pub(super) contexts: Vec<KubeconfigEntry>,
     pub(super) current_context: String,
 }
 
 /// An entry of any list. It has a name and one of the other keys.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Named {
+pub(super) struct KubeconfigEntry {
     pub(super) name: String,
-    pub(super) cluster: Cluster,
-    pub(super) user: User,
-    pub(super) context: Context,
+    pub(super) cluster: KubeconfigCluster,
+    pub(super) user: KubeconfigUser,
+    pub(super) context: KubeconfigContext,
     pub(super) extension: Value,
     pub(super) value: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Context {
+pub(super) struct KubeconfigContext {
     pub(super) cluster: String,
     pub(super) user: String,
     pub(super) namespace: String,
@@ -43,7 +43,7 @@ pub(super) struct Context {
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
-pub(super) struct Cluster {
+pub(super) struct KubeconfigCluster {
     pub(super) server: String,
     pub(super) certificate_authority: String,
     pub(super) certificate_authority_data: String,
@@ -51,12 +51,12 @@ pub(super) struct Cluster {
     #[serde(deserialize_with = "boolean")]
     pub(super) insecure_skip_tls_verify: bool,
     pub(super) proxy_url: String,
-    pub(super) extensions: Vec<Named>,
+    pub(super) extensions: Vec<KubeconfigEntry>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
-pub(super) struct User {
+pub(super) struct KubeconfigUser {
     pub(super) token: String,
     #[serde(rename = "tokenFile")]
     pub(super) token_file: String,
@@ -71,16 +71,16 @@ pub(super) struct User {
     pub(super) as_groups: Vec<String>,
     pub(super) as_user_extra: BTreeMap<String, Vec<String>>,
     pub(super) auth_provider: Value,
-    pub(super) exec: Option<Exec>,
+    pub(super) exec: Option<ExecConfig>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Exec {
+pub(super) struct ExecConfig {
     pub(super) api_version: String,
     pub(super) command: String,
     pub(super) args: Vec<String>,
-    pub(super) env: Vec<Named>,
+    pub(super) env: Vec<KubeconfigEntry>,
     #[serde(deserialize_with = "boolean")]
     pub(super) provide_cluster_info: bool,
 }
@@ -115,7 +115,7 @@ impl Kubeconfig {
             let mut next = Option::<Kubeconfig>::deserialize(&document)
                 .ok()?
                 .unwrap_or_default();
-            for Named { cluster, user, .. } in next.clusters.iter_mut().chain(&mut next.users) {
+            for KubeconfigEntry { cluster, user, .. } in next.clusters.iter_mut().chain(&mut next.users) {
                 let program = user.exec.as_mut().map(|exec| &mut exec.command);
                 let mut paths = vec![&mut cluster.certificate_authority, &mut user.token_file];
                 paths.extend([&mut user.client_certificate, &mut user.client_key]);

@@ -5,31 +5,31 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::api::{Api, Event, Listing, Watch, WatchError};
-use super::record::{Item, Unreadable, is_name};
-use super::term::{Term, free_at, state_of};
+use super::api::{LeaseApi, LeaseEvent, LeaseList, LeaseWatch, LeaseWatchError};
+use super::record::{LeaseItem, UnreadableLeaseError, is_name};
+use super::term::{LeaseTerm, free_at, state_of};
 use super::url_error::KubernetesUrlError;
 use crate::base::Token;
 use crate::base::clock::boot_now;
 use crate::clients::warnings::warn;
 use crate::endpoint::lock_url::LockUrl;
 use crate::locks::observer::QUIET_MAX;
-use crate::locks::{Changes, Doing, LockState, Observer, Trouble};
+use crate::locks::{BoxFuture, LockChanges, LockError, LockObserver, LockState};
 
 pub(super) struct LeaseObserver {
-    api: Api,
+    api: LeaseApi,
     /// The Leases that the watch has seen.
-    terms: HashMap<String, Term>,
+    terms: HashMap<String, LeaseTerm>,
     /// The Leases that a token was judged for. They are apart, because they can be ahead of the watch.
-    judged: HashMap<String, Term>,
+    judged: HashMap<String, LeaseTerm>,
     /// `None` before a list, and after an error.
-    following: Option<Following>,
+    watch_state: Option<NamespaceWatch>,
 }
 
-struct Following {
+struct NamespaceWatch {
     /// `terms` has all changes up to this version.
     version: u64,
-    watch: Option<Watch>,
+    watch: Option<LeaseWatch>,
     /// When the watch began, or sent its last event.
     heard_at: Instant,
     /// When the server last answered in any way.
@@ -37,10 +37,10 @@ struct Following {
     next_refresh: Instant,
 }
 
-type News = Vec<(String, LockState)>;
+type LeaseUpdates = Vec<(String, LockState)>;
 
-impl Observer for LeaseObserver {
-    fn read<'a>(&'a mut self, locks: &'a [String]) -> Doing<'a, Vec<LockState>> {
+impl LockObserver for LeaseObserver {
+    fn read<'a>(&'a mut self, locks: &'a [String]) -> BoxFuture<'a, Vec<LockState>> {
         Box::pin(async move {
             let Some(lock) = locks.first() else {
                 return self.present_version().await.map(|_| Vec::new());
@@ -57,7 +57,7 @@ impl Observer for LeaseObserver {
         1
     }
 
-    fn changes<'a>(&'a mut self, prefix: &'a str) -> Doing<'a, Changes> {
+    fn changes<'a>(&'a mut self, prefix: &'a str) -> BoxFuture<'a, LockChanges> {
         self.changes_of(prefix, &|_| true)
     }
 
@@ -65,25 +65,25 @@ impl Observer for LeaseObserver {
         &'a mut self,
         prefix: &'a str,
         matters: &'a dyn Fn(&str) -> bool,
-    ) -> Doing<'a, Changes> {
+    ) -> BoxFuture<'a, LockChanges> {
         Box::pin(async move {
             // After an error or a dropped call, the next call begins with a list.
-            let Some(mut following) = self.following.take() else {
+            let Some(mut watch_state) = self.watch_state.take() else {
                 let listing = self.api.list(None, None).await?;
-                return Ok(Changes::All(self.see_all(listing, prefix)));
+                return Ok(LockChanges::All(self.apply_list(listing, prefix)));
             };
-            match self.follow(&mut following, prefix, matters).await {
-                Ok(news) => {
-                    self.following = Some(following);
-                    Ok(Changes::Some(news))
+            match self.follow(&mut watch_state, prefix, matters).await {
+                Ok(updates) => {
+                    self.watch_state = Some(watch_state);
+                    Ok(LockChanges::Some(updates))
                 }
-                Err(WatchError::Compacted) => Ok(Changes::Some(Vec::new())),
-                Err(WatchError::Trouble(trouble)) => Err(trouble),
+                Err(LeaseWatchError::Compacted) => Ok(LockChanges::Some(Vec::new())),
+                Err(LeaseWatchError::Service(error)) => Err(error),
             }
         })
     }
 
-    fn ceiling<'a>(&'a mut self, _prefix: &'a str) -> Doing<'a, Option<Token>> {
+    fn ceiling<'a>(&'a mut self, _prefix: &'a str) -> BoxFuture<'a, Option<Token>> {
         Box::pin(async { Ok(Some(Token(u128::from(self.present_version().await?) + 1))) })
     }
 
@@ -91,7 +91,7 @@ impl Observer for LeaseObserver {
         true
     }
 
-    fn judge<'a>(&'a mut self, lock: &'a str, tokens: &'a [Token]) -> Option<Doing<'a, Vec<bool>>> {
+    fn judge<'a>(&'a mut self, lock: &'a str, tokens: &'a [Token]) -> Option<BoxFuture<'a, Vec<bool>>> {
         Some(Box::pin(async move {
             let record = match self.get(lock).await? {
                 Some(Ok(record)) => record,
@@ -101,7 +101,7 @@ impl Observer for LeaseObserver {
                 }
                 None => return Ok(vec![false; tokens.len()]),
             };
-            let term = Term::new(record, self.judged.remove(lock), false, boot_now());
+            let term = LeaseTerm::new(record, self.judged.remove(lock), false, boot_now());
             if self.judged.len() >= JUDGED_MAX {
                 self.judged.clear();
             }
@@ -109,7 +109,7 @@ impl Observer for LeaseObserver {
             let mut verdicts = Vec::new();
             for token in tokens {
                 verdicts.push(match u64::try_from(token.0) {
-                    Ok(number) => term.may_have(&self.api, number).await?,
+                    Ok(version) => term.may_have_token(&self.api, version).await?,
                     Err(_) => false,
                 });
             }
@@ -121,15 +121,15 @@ impl Observer for LeaseObserver {
 impl LeaseObserver {
     pub(super) fn new(url: &LockUrl) -> Result<LeaseObserver, KubernetesUrlError> {
         Ok(LeaseObserver {
-            api: Api::new(url, PACE)?,
+            api: LeaseApi::new(url, HEDGE_DELAY)?,
             terms: HashMap::new(),
             judged: HashMap::new(),
-            following: None,
+            watch_state: None,
         })
     }
 
     /// A lock's name comes from a client's request, and may be one that no Lease can have.
-    async fn get(&self, lock: &str) -> Result<Option<Item>, Trouble> {
+    async fn get(&self, lock: &str) -> Result<Option<LeaseItem>, LockError> {
         match is_name(lock) {
             true => self.api.get_item(lock).await,
             false => Ok(None),
@@ -137,100 +137,103 @@ impl LeaseObserver {
     }
 
     /// A short list that only a server with a working etcd answers.
-    async fn present_version(&self) -> Result<u64, Trouble> {
+    async fn present_version(&self) -> Result<u64, LockError> {
         Ok(self.api.list(Some("fencegate"), None).await?.version)
     }
 
-    fn see_all(&mut self, listing: Listing, prefix: &str) -> News {
-        let Listing {
+    fn apply_list(&mut self, listing: LeaseList, prefix: &str) -> LeaseUpdates {
+        let LeaseList {
             version,
             records,
             unreadable,
         } = listing;
         let mut known = std::mem::take(&mut self.terms);
-        let mut news = Vec::new();
+        let mut updates = Vec::new();
         let now = Instant::now();
         for record in records
             .into_iter()
             .filter(|record| record.name.starts_with(prefix))
         {
             let last = known.remove(&record.name);
-            news.push(self.see(Term::new(record, last, false, boot_now())));
+            updates.push(self.record_term(LeaseTerm::new(record, last, false, boot_now())));
         }
         for lease in unreadable.iter().filter(|lease| lease.name.starts_with(prefix)) {
             known.remove(&lease.name);
-            news.push((lease.name.clone(), unclear(lease)));
+            updates.push((lease.name.clone(), unclear(lease)));
         }
         // Only for Leases that were seen: with a wrong name or namespace, the mark would shut the true holder out.
-        news.extend(known.into_keys().map(|deleted| (deleted, free_at(version))));
-        self.following = Some(Following {
+        updates.extend(known.into_keys().map(|deleted| (deleted, free_at(version))));
+        self.watch_state = Some(NamespaceWatch {
             version,
             watch: None,
             heard_at: now,
             answered_at: now,
             next_refresh: now,
         });
-        news
+        updates
     }
 
-    fn see(&mut self, term: Term) -> (String, LockState) {
-        let news = (term.record.name.clone(), term.state());
-        self.terms.insert(news.0.clone(), term);
-        news
+    fn record_term(&mut self, term: LeaseTerm) -> (String, LockState) {
+        let updates = (term.record.name.clone(), term.state());
+        self.terms.insert(updates.0.clone(), term);
+        updates
     }
 
-    /// Does one step. [`WatchError::Compacted`] asks for a new list.
+    /// Does one step. [`LeaseWatchError::Compacted`] asks for a new list.
     async fn follow(
         &mut self,
-        following: &mut Following,
+        watch_state: &mut NamespaceWatch,
         prefix: &str,
         matters: &dyn Fn(&str) -> bool,
-    ) -> Result<News, WatchError> {
-        if following.next_refresh <= Instant::now() {
+    ) -> Result<LeaseUpdates, LeaseWatchError> {
+        if watch_state.next_refresh <= Instant::now() {
             let began = Instant::now();
-            let news = self.refresh_one(matters).await?;
+            let updates = self.refresh_one(matters).await?;
             // The events get half of the time at least.
-            following.next_refresh = Instant::now() + if news.is_empty() { TICK } else { began.elapsed() };
-            return Ok(news);
+            watch_state.next_refresh =
+                Instant::now() + if updates.is_empty() { TICK } else { began.elapsed() };
+            return Ok(updates);
         }
-        if following.answered_at.elapsed() >= QUIET_MAX {
-            if self.present_version().await? < following.version {
-                return Err(WatchError::Compacted);
+        if watch_state.answered_at.elapsed() >= QUIET_MAX {
+            if self.present_version().await? < watch_state.version {
+                return Err(LeaseWatchError::Compacted);
             }
-            following.answered_at = Instant::now();
+            watch_state.answered_at = Instant::now();
         }
         // Only a new watch tells a quiet namespace from a dead connection.
-        let watch = match following.watch.take() {
-            Some(watch) if following.heard_at.elapsed() < SILENT_MAX => watch,
+        let watch = match watch_state.watch.take() {
+            Some(watch) if watch_state.heard_at.elapsed() < SILENT_MAX => watch,
             _ => {
-                following.heard_at = Instant::now();
-                self.api.watch(None, following.version).await?
+                watch_state.heard_at = Instant::now();
+                self.api.watch(None, watch_state.version).await?
             }
         };
-        let patience = following.next_refresh.saturating_duration_since(Instant::now());
-        let Ok(event) = timeout(patience, following.watch.insert(watch).next()).await else {
+        let limit = watch_state.next_refresh.saturating_duration_since(Instant::now());
+        let Ok(event) = timeout(limit, watch_state.watch.insert(watch).next()).await else {
             return Ok(Vec::new());
         };
         let Some(event) = event? else {
-            following.watch = None;
+            watch_state.watch = None;
             // A proxy may end each watch at once.
-            tokio::time::sleep_until(following.heard_at + TICK).await;
+            tokio::time::sleep_until(watch_state.heard_at + TICK).await;
             return Ok(Vec::new());
         };
-        (following.heard_at, following.answered_at) = (Instant::now(), Instant::now());
-        following.version = match &event {
-            Event::Written(record) | Event::Deleted(record) => record.version,
-            Event::Unreadable(Unreadable { version, .. }) | Event::Bookmark(version) => *version,
+        (watch_state.heard_at, watch_state.answered_at) = (Instant::now(), Instant::now());
+        watch_state.version = match &event {
+            LeaseEvent::Written(record) | LeaseEvent::Deleted(record) => record.version,
+            LeaseEvent::Unreadable(UnreadableLeaseError { version, .. }) | LeaseEvent::Bookmark(version) => {
+                *version
+            }
         };
         Ok(match event {
-            Event::Written(record) if record.name.starts_with(prefix) => {
+            LeaseEvent::Written(record) if record.name.starts_with(prefix) => {
                 let last = self.terms.remove(&record.name);
-                vec![self.see(Term::new(record, last, true, boot_now()))]
+                vec![self.record_term(LeaseTerm::new(record, last, true, boot_now()))]
             }
-            Event::Deleted(record) if self.terms.remove(&record.name).is_some() => {
+            LeaseEvent::Deleted(record) if self.terms.remove(&record.name).is_some() => {
                 vec![(record.name, free_at(record.version))]
             }
-            Event::Unreadable(lease) if lease.name.starts_with(prefix) => {
+            LeaseEvent::Unreadable(lease) if lease.name.starts_with(prefix) => {
                 self.terms.remove(&lease.name);
                 vec![(lease.name.clone(), unclear(&lease))]
             }
@@ -239,7 +242,7 @@ impl LeaseObserver {
     }
 
     /// Finds out about one Lease what no event tells: that it has expired, or where its term began.
-    async fn refresh_one(&mut self, matters: &dyn Fn(&str) -> bool) -> Result<News, WatchError> {
+    async fn refresh_one(&mut self, matters: &dyn Fn(&str) -> bool) -> Result<LeaseUpdates, LeaseWatchError> {
         let now = boot_now();
         let mut due = self
             .terms
@@ -250,20 +253,20 @@ impl LeaseObserver {
         };
         if term.needs_search() {
             term.search(&self.api).await?;
-        } else if !term.lapse(self.api.get(name).await?.as_ref()) {
+        } else if !term.confirm_expiry(self.api.get(name).await?.as_ref()) {
             // The watch is behind.
-            return Err(WatchError::Compacted);
+            return Err(LeaseWatchError::Compacted);
         }
         Ok(vec![(name.clone(), term.state())])
     }
 }
 
-fn unclear(lease: &Unreadable) -> LockState {
+fn unclear(lease: &UnreadableLeaseError) -> LockState {
     warn(&lease.to_string());
     LockState::Unclear
 }
 
-const PACE: Duration = Duration::from_secs(1);
+const HEDGE_DELAY: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(250);
 const SILENT_MAX: Duration = Duration::from_secs(10);
 const JUDGED_MAX: usize = 10_000;

@@ -11,15 +11,15 @@ use tokio::process::Command;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::credentials::Config;
-use super::kubeconfig::Exec;
-use crate::locks::Trouble;
+use super::credentials::ContextConfig;
+use super::kubeconfig::ExecConfig;
+use crate::locks::LockError;
 use crate::net::command::output_of;
 
 /// What a plugin has printed. It has no `Debug`, because it is secret.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Issued {
+pub(super) struct ExecCredential {
     pub(super) token: Option<String>,
     pub(super) client_certificate_data: Option<String>,
     pub(super) client_key_data: Option<String>,
@@ -28,18 +28,18 @@ pub(super) struct Issued {
 
 /// The credentials of one plugin. A run goes on when the call that needed it is dropped.
 #[derive(Default)]
-pub(super) struct Plugin {
-    issued: Option<Issued>,
+pub(super) struct CredentialPlugin {
+    issued: Option<ExecCredential>,
     /// When the next run begins, while the last credentials are still used.
     renew_at: Option<SystemTime>,
-    running: Option<JoinHandle<Result<Issued, PluginError>>>,
+    running: Option<JoinHandle<Result<ExecCredential, PluginError>>>,
 }
 
 /// Its text follows the plugin's name. No variant shows the plugin's arguments or its output.
 #[derive(Debug, thiserror::Error)]
 enum PluginError {
     #[error("did not end within {RUN_MAX:?}; it must not wait for a person")]
-    Late,
+    TimedOut,
     #[error("can't be run: {error}; install it, or give its whole path")]
     NotRun { error: io::Error },
     #[error("has failed ({status}); log in, so that kubectl works without a question")]
@@ -48,9 +48,13 @@ enum PluginError {
     NoCredential,
 }
 
-impl Plugin {
+impl CredentialPlugin {
     /// The credentials to use now. It waits for the plugin only if there are none.
-    pub(super) async fn credentials(&mut self, exec: &Exec, config: &Config) -> Result<&Issued, Trouble> {
+    pub(super) async fn credentials(
+        &mut self,
+        exec: &ExecConfig,
+        config: &ContextConfig,
+    ) -> Result<&ExecCredential, LockError> {
         let now = SystemTime::now();
         if self.running.is_none() && (self.issued.is_none() || self.renew_at.is_some_and(|at| at <= now)) {
             self.running = Some(tokio::spawn(run(command(exec, config))));
@@ -62,18 +66,18 @@ impl Plugin {
             self.running = None;
             let program = &exec.command;
             let failed =
-                |error| Trouble::Refused(format!("the kubeconfig's credential plugin {program:?} {error}"));
+                |error| LockError::Refused(format!("the kubeconfig's credential plugin {program:?} {error}"));
             match outcome
-                .map_err(Trouble::refused)
+                .map_err(LockError::refused)
                 .and_then(|ran| ran.map_err(failed))
             {
                 Ok(issued) => {
                     self.renew_at = issued.renew_at();
                     self.issued = Some(issued);
                 }
-                Err(trouble) => {
+                Err(error) => {
                     self.renew_at = Some(now + PAUSE_MIN);
-                    return self.issued.as_ref().ok_or(trouble);
+                    return self.issued.as_ref().ok_or(error);
                 }
             }
         }
@@ -89,13 +93,13 @@ impl Plugin {
     }
 }
 
-impl Drop for Plugin {
+impl Drop for CredentialPlugin {
     fn drop(&mut self) {
         self.running.as_ref().inspect(|running| running.abort());
     }
 }
 
-impl Issued {
+impl ExecCredential {
     fn renew_at(&self) -> Option<SystemTime> {
         let end = chrono::DateTime::parse_from_rfc3339(self.expiration_timestamp.as_deref()?).ok()?;
         let now = SystemTime::now();
@@ -104,7 +108,7 @@ impl Issued {
     }
 }
 
-fn command(exec: &Exec, config: &Config) -> Command {
+fn command(exec: &ExecConfig, config: &ContextConfig) -> Command {
     let mut about =
         json!({ "apiVersion": exec.api_version, "kind": "ExecCredential", "spec": { "interactive": false } });
     if exec.provide_cluster_info {
@@ -134,16 +138,16 @@ fn command(exec: &Exec, config: &Config) -> Command {
     command
 }
 
-async fn run(command: Command) -> Result<Issued, PluginError> {
+async fn run(command: Command) -> Result<ExecCredential, PluginError> {
     let (status, output) = timeout(RUN_MAX, output_of(command, OUTPUT_BYTES_MAX))
         .await
-        .map_err(|_late| PluginError::Late)?
+        .map_err(|_late| PluginError::TimedOut)?
         .map_err(|error| PluginError::NotRun { error })?;
     if !status.success() {
         return Err(PluginError::Failed { status });
     }
     let printed: serde_json::Value = serde_json::from_slice(&output).unwrap_or_default();
-    let issued = Issued::deserialize(&printed["status"]).ok();
+    let issued = ExecCredential::deserialize(&printed["status"]).ok();
     issued
         .filter(|issued| issued.token.is_some() || issued.client_certificate_data.is_some())
         .ok_or(PluginError::NoCredential)

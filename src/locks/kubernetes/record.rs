@@ -5,17 +5,17 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::locks::Trouble;
+use crate::locks::LockError;
 
 /// A Lease after one write.
 #[derive(Clone, Debug)]
-pub(super) struct Record {
+pub(super) struct LeaseRecord {
     pub(super) name: String,
     /// The `resourceVersion`.
     pub(super) version: u64,
     /// A Lease that is deleted and made anew gets another one.
     pub(super) uid: String,
-    pub(super) spec: Spec,
+    pub(super) spec: LeaseSpec,
     /// All of it. A write starts from this, so that it keeps the fields that this program doesn't know.
     pub(super) object: Value,
 }
@@ -23,7 +23,7 @@ pub(super) struct Record {
 /// What the contenders write. A field that is left out or `null` is empty or 0.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Spec {
+pub(super) struct LeaseSpec {
     pub(super) holder_identity: String,
     pub(super) lease_duration_seconds: i64,
     pub(super) acquire_time: String,
@@ -38,43 +38,43 @@ pub(super) struct Spec {
 #[error(
     "the Lease {name:?} has a form that fencegate can't read; correct it, or delete it when nobody holds it"
 )]
-pub(super) struct Unreadable {
+pub(super) struct UnreadableLeaseError {
     pub(super) name: String,
     pub(super) version: u64,
 }
 
 /// One Lease among others, which an unreadable one must not stop.
-pub(super) type Item = Result<Record, Unreadable>;
+pub(super) type LeaseItem = Result<LeaseRecord, UnreadableLeaseError>;
 
-impl Spec {
+impl LeaseSpec {
     /// The API server writes a time that is not set as `null`.
-    fn read(spec: &Value) -> Option<Spec> {
+    fn read(spec: &Value) -> Option<LeaseSpec> {
         if spec.is_null() {
-            return Some(Spec::default());
+            return Some(LeaseSpec::default());
         }
         let mut members = spec.as_object()?.clone();
         members.retain(|_, value| !value.is_null());
-        Spec::deserialize(Value::Object(members)).ok()
+        LeaseSpec::deserialize(Value::Object(members)).ok()
     }
 }
 
-impl From<Unreadable> for Trouble {
-    fn from(lease: Unreadable) -> Trouble {
-        Trouble::Away(lease.to_string())
+impl From<UnreadableLeaseError> for LockError {
+    fn from(lease: UnreadableLeaseError) -> LockError {
+        LockError::Away(lease.to_string())
     }
 }
 
-impl Record {
-    pub(super) fn read(object: Value) -> Result<Item, Trouble> {
+impl LeaseRecord {
+    pub(super) fn read(object: Value) -> Result<LeaseItem, LockError> {
         let metadata = &object["metadata"];
         let Some(name) = metadata["name"].as_str().map(str::to_owned) else {
-            return Err(Trouble::Away("the API server's answer is no Lease".into()));
+            return Err(LockError::Away("the API server's answer is no Lease".into()));
         };
         let version = version_of(&object)?;
-        let (Some(uid), Some(spec)) = (metadata["uid"].as_str(), Spec::read(&object["spec"])) else {
-            return Ok(Err(Unreadable { name, version }));
+        let (Some(uid), Some(spec)) = (metadata["uid"].as_str(), LeaseSpec::read(&object["spec"])) else {
+            return Ok(Err(UnreadableLeaseError { name, version }));
         };
-        Ok(Ok(Record {
+        Ok(Ok(LeaseRecord {
             name,
             version,
             uid: uid.to_owned(),
@@ -89,7 +89,7 @@ impl Record {
     }
 
     /// Whether no contender has written between both records.
-    pub(super) fn is_unrenewed(&self, other: &Record) -> bool {
+    pub(super) fn is_unrenewed(&self, other: &LeaseRecord) -> bool {
         self.uid == other.uid && self.spec == other.spec
     }
 
@@ -105,28 +105,28 @@ impl Record {
     }
 
     /// The number that the holder has noted. Other electors keep the annotation, so it counts only with its identity.
-    pub(super) fn noted_number(&self) -> Option<u64> {
-        let (number, holder) = self.object["metadata"]["annotations"][NUMBER_KEY]
+    pub(super) fn published_token(&self) -> Option<u64> {
+        let (token, holder) = self.object["metadata"]["annotations"][TOKEN_ANNOTATION]
             .as_str()?
             .split_once(' ')?;
-        number
+        token
             .parse()
             .ok()
-            .filter(|number| *number <= self.version && self.holder() == Some(holder))
+            .filter(|token| *token <= self.version && self.holder() == Some(holder))
     }
 }
 
 /// The `resourceVersion` of an object or of a list.
-pub(super) fn version_of(object: &Value) -> Result<u64, Trouble> {
+pub(super) fn version_of(object: &Value) -> Result<u64, LockError> {
     let Some(text) = object["metadata"]["resourceVersion"].as_str() else {
-        return Err(Trouble::Away(
+        return Err(LockError::Away(
             "the API server's answer has no resourceVersion".into(),
         ));
     };
     let is_decimal = !text.starts_with('0') && text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|_| is_decimal).ok_or_else(|| {
         let shown: String = text.chars().take(50).collect();
-        Trouble::Refused(format!(
+        LockError::Refused(format!(
             "the resourceVersion {shown:?} is no decimal number of 64 bits, so it can't be a token; use another lock \
              service with this cluster"
         ))
@@ -149,14 +149,14 @@ fn is_label(text: &str) -> bool {
 }
 
 /// The annotation in which `hold` notes `NUMBER IDENTITY`.
-pub(super) const NUMBER_KEY: &str = "fencegate/token";
+pub(super) const TOKEN_ANNOTATION: &str = "fencegate/token";
 
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::version_of;
-    use crate::locks::Trouble;
+    use crate::locks::LockError;
 
     #[test]
     fn only_a_decimal_of_64_bits_is_a_version() {
@@ -173,7 +173,7 @@ mod tests {
             "7.1",
             " 7",
         ] {
-            assert!(matches!(read(text), Err(Trouble::Refused(_))), "{text:?}");
+            assert!(matches!(read(text), Err(LockError::Refused(_))), "{text:?}");
         }
     }
 }

@@ -6,68 +6,68 @@
 
 pub(super) mod rule;
 
-use self::rule::{Habit, has_ended};
-use super::api::{Api, WatchError};
-use super::record::Record;
+use self::rule::{ElectorStyle, has_ended};
+use super::api::{LeaseApi, LeaseWatchError};
+use super::record::LeaseRecord;
 use crate::base::Moment;
-use crate::locks::{LockState, Number, Trouble};
+use crate::locks::{LockError, LockState, LockToken};
 
 /// A Lease as it was seen last.
-pub(super) struct Term {
-    pub(super) record: Record,
+pub(super) struct LeaseTerm {
+    pub(super) record: LeaseRecord,
     /// When the last renewal was seen.
     renewed_at: Moment,
     /// A version at which this term had not begun.
     before: Option<u64>,
     /// The history up to this version has no more to tell about `before`.
     searched_to: u64,
-    habit: Habit,
+    style: ElectorStyle,
     /// The holder has noted its number, and has not renewed in time.
-    has_lapsed: bool,
+    has_expired: bool,
 }
 
-impl Term {
+impl LeaseTerm {
     /// `last` is what was known before. `is_next` says that the Lease had no write between both.
-    pub(super) fn new(record: Record, last: Option<Term>, is_next: bool, now: Moment) -> Term {
+    pub(super) fn new(record: LeaseRecord, last: Option<LeaseTerm>, is_next: bool, now: Moment) -> LeaseTerm {
         // After a restore of etcd, the versions start lower.
         match last.filter(|last| last.record.version <= record.version) {
-            Some(last) if !has_ended(&last.record, &record) => last.go_on(record, is_next, now),
-            last => Term {
-                habit: last
-                    .as_ref()
-                    .map_or(Habit::Usual, |last| Habit::of_take(&last.record, &record)),
+            Some(last) if !has_ended(&last.record, &record) => last.continue_with(record, is_next, now),
+            last => LeaseTerm {
+                style: last.as_ref().map_or(ElectorStyle::Usual, |last| {
+                    ElectorStyle::of_acquisition(&last.record, &record)
+                }),
                 before: is_next
                     .then(|| record.version - 1)
                     .or(last.map(|last| last.record.version)),
                 searched_to: if is_next { record.version } else { 0 },
                 record,
                 renewed_at: now,
-                has_lapsed: false,
+                has_expired: false,
             },
         }
     }
 
     /// The Lease has the same holder. If another may have had it in between, that is left to a search.
-    fn go_on(mut self, record: Record, is_next: bool, now: Moment) -> Term {
+    fn continue_with(mut self, record: LeaseRecord, is_next: bool, now: Moment) -> LeaseTerm {
         if is_next {
-            self.habit = self.habit.after(&self.record, &record);
+            self.style = self.style.after(&self.record, &record);
         }
         if self.searched_to == self.record.version
-            && (is_next || self.habit.proves_one_term(&self.record, &record))
+            && (is_next || self.style.proves_one_term(&self.record, &record))
         {
             self.searched_to = record.version;
         }
         if !self.record.is_unrenewed(&record) {
-            (self.renewed_at, self.has_lapsed) = (now, false);
+            (self.renewed_at, self.has_expired) = (now, false);
         }
-        Term { record, ..self }
+        LeaseTerm { record, ..self }
     }
 
     /// The state with a lower bound in place of the holder's number.
     pub(super) fn state(&self) -> LockState {
         match (state_of(&self.record), self.before) {
-            (LockState::Held(number), _) if self.has_lapsed => LockState::Free(Some(number)),
-            (LockState::Unclear, Some(before)) => LockState::Held(Number::of(before + 1)),
+            (LockState::Held(token), _) if self.has_expired => LockState::Free(Some(token)),
+            (LockState::Unclear, Some(before)) => LockState::Held(LockToken::of(before + 1)),
             (state, _) => state,
         }
     }
@@ -77,7 +77,7 @@ impl Term {
     }
 
     /// Looks for the term's first write.
-    pub(super) async fn search(&mut self, api: &Api) -> Result<(), Trouble> {
+    pub(super) async fn search(&mut self, api: &LeaseApi) -> Result<(), LockError> {
         let oldest = self.bisect(api).await?;
         self.walk_back(api, &oldest).await?;
         self.searched_to = self.record.version;
@@ -85,34 +85,38 @@ impl Term {
     }
 
     /// Finds the oldest record that may be of this term, with one list for each bit of the version.
-    async fn bisect(&mut self, api: &Api) -> Result<Record, Trouble> {
+    async fn bisect(&mut self, api: &LeaseApi) -> Result<LeaseRecord, LockError> {
         let mut low = self.before.unwrap_or(0).max(self.searched_to.saturating_sub(1));
         let mut oldest = self.record.clone();
         while low + 1 < oldest.version {
             let middle = low.midpoint(oldest.version);
-            match self.at(api, middle, &oldest).await? {
-                Past::Alike(record) => oldest = *record,
-                Past::Outside(habit) => (low, self.before, self.habit) = (middle, Some(middle), habit),
-                Past::Unknown => low = middle,
+            match self.state_at(api, middle, &oldest).await? {
+                PastState::SameHolder(record) => oldest = *record,
+                PastState::BeforeTerm(style) => {
+                    (low, self.before, self.style) = (middle, Some(middle), style)
+                }
+                PastState::Unknown => low = middle,
             }
         }
         Ok(oldest)
     }
 
     /// A bisection can jump over another holder's term. This reads one write after the other, until that is ruled out.
-    async fn walk_back(&mut self, api: &Api, oldest: &Record) -> Result<(), Trouble> {
+    async fn walk_back(&mut self, api: &LeaseApi, oldest: &LeaseRecord) -> Result<(), LockError> {
         let mut next = self.record.clone();
         for _ in 0..STEPS_MAX {
-            if next.version <= oldest.version || self.habit.proves_one_term(oldest, &next) {
+            if next.version <= oldest.version || self.style.proves_one_term(oldest, &next) {
                 break;
             }
-            match self.at(api, next.version - 1, &next).await? {
-                Past::Alike(record) => (self.habit, next) = (self.habit.after(&record, &next), *record),
-                Past::Outside(habit) => {
-                    (self.before, self.habit) = (Some(next.version - 1), habit);
+            match self.state_at(api, next.version - 1, &next).await? {
+                PastState::SameHolder(record) => {
+                    (self.style, next) = (self.style.after(&record, &next), *record)
+                }
+                PastState::BeforeTerm(style) => {
+                    (self.before, self.style) = (Some(next.version - 1), style);
                     break;
                 }
-                Past::Unknown => break,
+                PastState::Unknown => break,
             }
         }
         Ok(())
@@ -124,72 +128,79 @@ impl Term {
             .record
             .duration()
             .is_some_and(|time| now >= self.renewed_at.plus(time));
-        is_over && !self.has_lapsed && self.record.noted_number().is_some()
+        is_over && !self.has_expired && self.record.published_token().is_some()
     }
 
     /// Notes what a read has shown that began when the term was overdue. False if the Lease has changed.
-    pub(super) fn lapse(&mut self, found: Option<&Record>) -> bool {
-        self.has_lapsed = found.is_some_and(|found| found.is_unrenewed(&self.record));
-        self.has_lapsed
+    pub(super) fn confirm_expiry(&mut self, found: Option<&LeaseRecord>) -> bool {
+        self.has_expired = found.is_some_and(|found| found.is_unrenewed(&self.record));
+        self.has_expired
     }
 
     /// Whether the holder can have this number.
-    pub(super) async fn may_have(&mut self, api: &Api, number: u64) -> Result<bool, Trouble> {
+    pub(super) async fn may_have_token(&mut self, api: &LeaseApi, token: u64) -> Result<bool, LockError> {
         let state = state_of(&self.record);
         if state != LockState::Unclear {
-            return Ok(state == LockState::Held(Number::of(number)));
+            return Ok(state == LockState::Held(LockToken::of(token)));
         }
-        if number >= self.record.version || number <= self.before.unwrap_or(0) {
-            return Ok(number == self.record.version);
+        if token >= self.record.version || token <= self.before.unwrap_or(0) {
+            return Ok(token == self.record.version);
         }
-        match self.at(api, number, &self.record).await? {
-            Past::Alike(record) if record.version != number => return Ok(false),
-            Past::Outside(_) => return Ok(false),
-            Past::Alike(_) | Past::Unknown => {}
+        match self.state_at(api, token, &self.record).await? {
+            PastState::SameHolder(record) if record.version != token => return Ok(false),
+            PastState::BeforeTerm(_) => return Ok(false),
+            PastState::SameHolder(_) | PastState::Unknown => {}
         }
         if self.needs_search() {
             self.search(api).await?;
         }
         // Where the history is gone, a refusal could lock the true holder out for its whole term.
-        Ok(number > self.before.unwrap_or(0))
+        Ok(token > self.before.unwrap_or(0))
     }
 
     /// Compares the Lease at a version with a later record.
-    async fn at(&self, api: &Api, version: u64, later: &Record) -> Result<Past, Trouble> {
+    async fn state_at(
+        &self,
+        api: &LeaseApi,
+        version: u64,
+        later: &LeaseRecord,
+    ) -> Result<PastState, LockError> {
         match api.list(Some(&later.name), Some(version)).await {
             Ok(mut listing) if listing.version == version => Ok(match listing.records.pop() {
-                Some(record) if record.version > version => Past::Unknown,
-                Some(record) if has_ended(&record, later) => Past::Outside(Habit::of_take(&record, later)),
-                Some(record) => Past::Alike(Box::new(record)),
-                None => Past::Outside(Habit::Usual),
+                Some(record) if record.version > version => PastState::Unknown,
+                Some(record) if has_ended(&record, later) => {
+                    PastState::BeforeTerm(ElectorStyle::of_acquisition(&record, later))
+                }
+                Some(record) => PastState::SameHolder(Box::new(record)),
+                None => PastState::BeforeTerm(ElectorStyle::Usual),
             }),
-            Ok(_) | Err(WatchError::Compacted) => Ok(Past::Unknown),
-            Err(WatchError::Trouble(trouble)) => Err(trouble),
+            Ok(_) | Err(LeaseWatchError::Compacted) => Ok(PastState::Unknown),
+            Err(LeaseWatchError::Service(error)) => Err(error),
         }
     }
 }
 
 /// The Lease at an earlier version of the cluster.
-enum Past {
+enum PastState {
     /// It was in this term, or in an earlier one of the same identity.
-    Alike(Box<Record>),
+    SameHolder(Box<LeaseRecord>),
     /// The term had not begun. Its take shows this habit.
-    Outside(Habit),
+    BeforeTerm(ElectorStyle),
     Unknown,
 }
 
 /// What one record proves.
-pub(super) fn state_of(record: &Record) -> LockState {
-    match (record.holder(), record.noted_number()) {
+pub(super) fn state_of(record: &LeaseRecord) -> LockState {
+    match (record.holder(), record.published_token()) {
         (None, _) => free_at(record.version),
-        (Some(_), Some(number)) => LockState::Held(Number::of(number)),
+        (Some(_), Some(token)) => LockState::Held(LockToken::of(token)),
         (Some(_), None) => LockState::Unclear,
     }
 }
 
 /// A Lease without a holder at this version. The numbers of all its holders were lower.
 pub(super) fn free_at(version: u64) -> LockState {
-    LockState::Free(Some(Number::of(version - 1)))
+    LockState::Free(Some(LockToken::of(version - 1)))
 }
 
 /// The writes of ten minutes, for a Lease with client-go's usual times. If another holder's term lies further back

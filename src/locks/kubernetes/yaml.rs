@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 /// Keys without a value are left out. Scalars stay texts, so that a name can be `007`. Only below the key `extension`,
 /// whose value a plugin gets, are there numbers and booleans.
 pub(super) fn documents(text: &str) -> Option<Vec<Value>> {
-    let mut reader = Reader {
+    let mut reader = KubeconfigYamlReader {
         events: Vec::new(),
         anchors: Vec::new(),
         bytes_left: BYTES_MAX,
@@ -30,14 +30,14 @@ pub(super) fn documents(text: &str) -> Option<Vec<Value>> {
     roots.iter_mut().map(|at| reader.value(at, 0, false)).collect()
 }
 
-struct Reader<'t> {
+struct KubeconfigYamlReader<'t> {
     events: Vec<Event<'t>>,
     /// The first event of each anchor. The parser numbers the anchors in their order.
     anchors: Vec<usize>,
     bytes_left: usize,
 }
 
-impl Reader<'_> {
+impl KubeconfigYamlReader<'_> {
     /// Reads the value that begins with the event `at`, and moves `at` behind it.
     fn value(&mut self, at: &mut usize, depth: usize, is_typed: bool) -> Option<Value> {
         let event = self.events.get(*at).filter(|_| depth < DEPTH_MAX)?;

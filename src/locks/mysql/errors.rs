@@ -5,24 +5,24 @@ use std::io::ErrorKind;
 use mysql_async::{DriverError, Error, IoError};
 
 use super::SERVICE;
-use crate::clients::mysql::{UnknownPlugin, is_of_tls};
-use crate::locks::Trouble;
-use crate::locks::sql::login::LoginError;
-use crate::locks::sql::lost;
+use crate::clients::mysql::{UnknownPluginError, is_of_tls};
+use crate::locks::LockError;
+use crate::locks::sql::login::SqlLoginError;
+use crate::locks::sql::session_lost;
 use crate::locks::sql::statements::StatementError;
 
-impl From<Error> for Trouble {
-    fn from(error: Error) -> Trouble {
+impl From<Error> for LockError {
+    fn from(error: Error) -> LockError {
         let Error::Server(error) = error else {
-            return Trouble::Away(described(&error));
+            return LockError::Away(described(&error));
         };
         match error.code {
-            code if ENDED.contains(&code) || PASSING.contains(&code) => Trouble::Away(error.message),
+            code if ENDED.contains(&code) || TRANSIENT.contains(&code) => LockError::Away(error.message),
             code if DENIED.contains(&code) => refused(
                 &error.message,
                 "the user needs SELECT, INSERT and UPDATE on fencegate_locks",
             ),
-            _ => Trouble::Refused(format!("MySQL refuses: {}", error.message)),
+            _ => LockError::Refused(format!("MySQL refuses: {}", error.message)),
         }
     }
 }
@@ -40,42 +40,42 @@ impl From<Error> for StatementError {
     }
 }
 
-pub(super) fn at_login(error: Error, with_tls: bool) -> LoginError {
-    let trouble = match &error {
-        Error::Driver(DriverError::NoClientSslFlagFromServer) => return LoginError::TlsNotOffered,
-        Error::Other(cause) if cause.is::<UnknownPlugin>() => {
-            return Trouble::Refused(cause.to_string()).into();
+pub(super) fn at_login(error: Error, with_tls: bool) -> SqlLoginError {
+    let lock_error = match &error {
+        Error::Driver(DriverError::NoClientSslFlagFromServer) => return SqlLoginError::TlsNotOffered,
+        Error::Other(cause) if cause.is::<UnknownPluginError>() => {
+            return LockError::Refused(cause.to_string()).into();
         }
         // An account that demands TLS is refused like a wrong password.
         Error::Server(error) if [1045, 1698].contains(&error.code) => {
-            let cure = format!(
+            let hint = format!(
                 "check the user, and the password in {} or in a gate's password_file",
-                SERVICE.password
+                SERVICE.password_hint
             );
-            refused(&error.message, &cure)
+            refused(&error.message, &hint)
         }
         Error::Server(error) if error.code == 3159 => refused(&error.message, "allow TLS in the lock's URL"),
         Error::Io(IoError::Io(cause))
             if is_of_tls(&error) && !cause.to_string().contains("peer certificate") =>
         {
-            Trouble::Refused(format!("TLS fails: {cause}"))
+            LockError::Refused(format!("TLS fails: {cause}"))
         }
-        Error::Io(IoError::Io(cause)) if is_of_tls(&error) => Trouble::Refused(format!(
+        Error::Io(IoError::Io(cause)) if is_of_tls(&error) => LockError::Refused(format!(
             "TLS fails: {cause}; name the server's authority with ssl-ca=FILE, and its host as its certificate \
             does. With --name, ssl-mode=REQUIRED takes any certificate"
         )),
         // A server may just close the connection if it shares no cipher with the client.
         Error::Io(IoError::Io(cause)) if with_tls && cause.kind() == ErrorKind::UnexpectedEof => error.into(),
-        _ => return Trouble::from(error).into(),
+        _ => return LockError::from(error).into(),
     };
-    LoginError::MayDependOnTls(trouble)
+    SqlLoginError::MayDependOnTls(lock_error)
 }
 
 /// A connection outlives a statement that fails or is killed, and so does its lock.
-pub(super) fn at_renewal(error: Error) -> Trouble {
+pub(super) fn at_renewal(error: Error) -> LockError {
     match error {
-        Error::Server(error) if !ENDED.contains(&error.code) => Trouble::Away(error.message),
-        error => lost(&described(&error)),
+        Error::Server(error) if !ENDED.contains(&error.code) => LockError::Away(error.message),
+        error => session_lost(&described(&error)),
     }
 }
 
@@ -106,8 +106,8 @@ fn described(error: &Error) -> String {
     }
 }
 
-fn refused(text: &str, cure: &str) -> Trouble {
-    Trouble::Refused(format!("MySQL refuses: {text}; {cure}"))
+fn refused(text: &str, hint: &str) -> LockError {
+    LockError::Refused(format!("MySQL refuses: {text}; {hint}"))
 }
 
 const NO_TABLE: u16 = 1146;
@@ -117,7 +117,7 @@ const DENIED: [u16; 2] = [1142, 1143];
 const ENDED: [u16; 12] = [
     1053, 1152, 1154, 1156, 1158, 1159, 1160, 1161, 1184, 1927, 3169, 4031,
 ];
-const PASSING: [u16; 27] = [
+const TRANSIENT: [u16; 27] = [
     1021, 1037, 1038, 1040, 1041, 1135, 1203, 1226, // The server's resources, or the user's.
     1290, 1792, 1836, 1874, 3032, // The server only reads, or is offline.
     1317, 1969, 3024, // The statement was killed, or took too long.
@@ -133,9 +133,9 @@ mod tests {
     #[test]
     fn an_error_of_the_system_is_shown_in_its_own_words() {
         let refused = || Error::from(std::io::Error::from(ErrorKind::ConnectionRefused));
-        assert!(matches!(Trouble::from(refused()), Trouble::Away(why) if why == "connection refused"));
+        assert!(matches!(LockError::from(refused()), LockError::Away(why) if why == "connection refused"));
         assert!(
-            matches!(at_renewal(refused()), Trouble::Lost(why) if why.ends_with("ended: connection refused"))
+            matches!(at_renewal(refused()), LockError::Lost(why) if why.ends_with("ended: connection refused"))
         );
     }
 }

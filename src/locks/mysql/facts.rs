@@ -3,14 +3,14 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use crate::locks::sql::{Role, loses_numbers};
+use crate::locks::sql::{SqlServerRole, token_loss_warning};
 
 /// The answers to [`VARIABLES`] and [`STATUS`]. Each server knows only some of the names.
-pub(crate) struct Facts(HashMap<String, String>);
+pub(crate) struct MysqlFacts(HashMap<String, String>);
 
-impl Facts {
-    pub(crate) fn new(all: impl Iterator<Item = (String, String)>) -> Facts {
-        Facts(
+impl MysqlFacts {
+    pub(crate) fn new(all: impl Iterator<Item = (String, String)>) -> MysqlFacts {
+        MysqlFacts(
             all.map(|(name, value)| (name.to_ascii_lowercase(), value))
                 .collect(),
         )
@@ -29,13 +29,13 @@ impl Facts {
     }
 
     /// `has_choice`: a replica that takes writes can be passed over for another host.
-    pub(super) fn role(&self, has_choice: bool) -> Role {
+    pub(super) fn role(&self, has_choice: bool) -> SqlServerRole {
         if self.is_on("read_only") || self.is_on("innodb_read_only") {
-            Role::Replica("read_only is on")
+            SqlServerRole::Replica("read_only is on")
         } else if has_choice && self.is_on("slave_running") {
-            Role::Replica("it replicates from another server")
+            SqlServerRole::Replica("it replicates from another server")
         } else {
-            Role::Primary
+            SqlServerRole::Primary
         }
     }
 
@@ -92,7 +92,7 @@ impl Facts {
         }
         if let Some(flush @ (0 | 2)) = self.number("innodb_flush_log_at_trx_commit") {
             let setting = format!("the server has innodb_flush_log_at_trx_commit={flush}");
-            warnings.push(loses_numbers(&setting, "set it to 1"));
+            warnings.push(token_loss_warning(&setting, "set it to 1"));
         }
         warnings.extend(ttl.and_then(|ttl| self.short_keepalive(ttl)));
         warnings
@@ -138,13 +138,13 @@ pub(super) const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Upt
 mod tests {
     use std::time::Duration;
 
-    use super::Facts;
+    use super::MysqlFacts;
 
     #[test]
     fn settings_that_can_lose_a_lock_get_a_warning() {
         let warnings = |all: &str| {
             let pairs = all.split(' ').filter_map(|pair| pair.split_once('='));
-            let facts = Facts::new(pairs.map(|(name, value)| (name.into(), value.into())));
+            let facts = MysqlFacts::new(pairs.map(|(name, value)| (name.into(), value.into())));
             facts.warnings(Some(Duration::from_secs(60))).join("\n")
         };
         let group = "group_replication_group_name=g group_replication_single_primary_mode";

@@ -5,27 +5,27 @@ use std::time::Duration;
 use mysql_async::{ClientIdentity, Conn, Opts, OptsBuilder, SslOpts};
 
 use super::errors;
-use super::settings::{Place, Settings};
-use crate::clients::mysql::{self, TlsNeed};
+use super::settings::{MysqlAddress, MysqlUrlSettings};
+use crate::clients::mysql::{self, TlsRequirement};
 use crate::clients::{ConnectionEnd, tls};
-use crate::endpoint::tls::{Mode, Tls};
-use crate::locks::Trouble;
-use crate::locks::servers::PATIENCE;
+use crate::endpoint::tls::{DatabaseTls, DatabaseTlsMode};
+use crate::locks::LockError;
+use crate::locks::hedging::REQUEST_TIMEOUT;
 use crate::locks::sql::keepalive;
-use crate::locks::sql::login::{self, LoginError};
-use crate::net::{ClientFiles, Like};
+use crate::locks::sql::login::{self, SqlLoginError};
+use crate::net::{CertRules, ClientTlsFiles};
 
 #[derive(Clone)]
-pub(super) struct Login {
-    pub(super) place: Place,
+pub(super) struct MysqlConnector {
+    pub(super) address: MysqlAddress,
     plain: Opts,
-    tls: Tls,
-    is_original: bool,
+    tls: DatabaseTls,
+    is_legacy_url: bool,
     login_max: Duration,
 }
 
-impl Login {
-    pub(super) fn new(settings: &Settings, place: &Place, ttl: Duration) -> Login {
+impl MysqlConnector {
+    pub(super) fn new(settings: &MysqlUrlSettings, address: &MysqlAddress, ttl: Duration) -> MysqlConnector {
         let mut tls = settings.tls.clone();
         let options = OptsBuilder::default()
             .user(settings.user.clone())
@@ -36,18 +36,18 @@ impl Login {
             // The library would ask the server for these two, before the session has its settings.
             .max_allowed_packet(Some(PACKET_MAX))
             .wait_timeout(Some(0));
-        let options = match place {
-            Place::Tcp(name, port) => options.ip_or_hostname(name).tcp_port(*port),
-            Place::Socket(path) => {
-                tls.mode = Mode::Disable;
+        let options = match address {
+            MysqlAddress::Tcp(name, port) => options.ip_or_hostname(name).tcp_port(*port),
+            MysqlAddress::Socket(path) => {
+                tls.mode = DatabaseTlsMode::Disable;
                 options.socket(Some(path))
             }
         };
-        Login {
-            place: place.clone(),
+        MysqlConnector {
+            address: address.clone(),
             plain: options.into(),
             tls,
-            is_original: settings.is_original,
+            is_legacy_url: settings.is_legacy_url,
             login_max: settings.login_max,
         }
     }
@@ -60,19 +60,19 @@ impl Login {
     }
 
     fn tls_options(&self) -> SslOpts {
-        let checks = self.tls.mode >= Mode::VerifyCa;
-        let files = ClientFiles {
+        let checks = self.tls.mode >= DatabaseTlsMode::VerifyCa;
+        let files = ClientTlsFiles {
             ca: self.tls.authorities.clone().filter(|_| checks),
             pair: self.tls.pair.clone(),
             alpn: None,
         };
-        let contents = tls::read(&files, Like::Database);
+        let contents = tls::read(&files, CertRules::Database);
         let bytes = |key| contents.bytes(key).ok().map(<[u8]>::to_vec);
-        let trusts_only_file = files.ca.is_some() && !self.is_original;
+        let trusts_only_file = files.ca.is_some() && !self.is_legacy_url;
         // For a file that can't be read, the path stays, so that the login says why.
         let mut options = mysql::tls(files.ca, files.pair, None)
             .with_disable_built_in_roots(trusts_only_file)
-            .with_danger_skip_domain_validation(self.tls.mode == Mode::VerifyCa)
+            .with_danger_skip_domain_validation(self.tls.mode == DatabaseTlsMode::VerifyCa)
             .with_danger_accept_invalid_certs(!checks);
         if let Some(authorities) = bytes("ca_file") {
             options = options.with_root_certs(vec![authorities.into()]);
@@ -83,17 +83,17 @@ impl Login {
         options
     }
 
-    pub(super) async fn log_in(&self) -> Result<(Conn, ConnectionEnd), Trouble> {
+    pub(super) async fn log_in(&self) -> Result<(Conn, ConnectionEnd), LockError> {
         let attempt = async |with_tls| self.attempt(with_tls).await;
         login::log_in(self.tls.mode, self.login_max, attempt).await
     }
 
-    async fn attempt(&self, with_tls: bool) -> Result<(Conn, ConnectionEnd), LoginError> {
+    async fn attempt(&self, with_tls: bool) -> Result<(Conn, ConnectionEnd), SqlLoginError> {
         let need = match self.tls.mode {
-            Mode::Prefer => TlsNeed::Preferred,
-            _ => TlsNeed::Required,
+            DatabaseTlsMode::Prefer => TlsRequirement::Preferred,
+            _ => TlsRequirement::Required,
         };
-        let logged_in = mysql::log_in_with(self.options(with_tls), need, Some(PATIENCE)).await;
+        let logged_in = mysql::log_in_with(self.options(with_tls), need, Some(REQUEST_TIMEOUT)).await;
         logged_in.map_err(|error| errors::at_login(error, with_tls))
     }
 }

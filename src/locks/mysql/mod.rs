@@ -11,25 +11,25 @@ use std::time::Duration;
 
 use mysql_async::Opts;
 
-pub(crate) use self::facts::Facts;
-use self::login::Login;
-use self::session::Host;
+pub(crate) use self::facts::MysqlFacts;
+use self::login::MysqlConnector;
+use self::session::MysqlHost;
 pub(crate) use self::settings::MysqlUrlError;
-use self::settings::Settings;
-use super::naming::Naming;
-use super::sql::{Database, Members, SessionLock, SqlLease};
-use super::{OBSERVER_TTL, Service, variable};
+use self::settings::MysqlUrlSettings;
+use super::naming::NamingRule;
+use super::sql::{LockDatabase, SessionLock, SqlHosts, SqlLease};
+use super::{OBSERVER_TTL, ServiceDescriptor, variable};
 use crate::base::TokenFormat;
-use crate::endpoint::lock_url::{Form, LockUrl};
-use crate::endpoint::tls::Mode;
+use crate::endpoint::lock_url::{LockUrl, LockUrlForm};
+use crate::endpoint::tls::DatabaseTlsMode;
 
-pub(super) const SERVICE: Service = Service {
+pub(super) const SERVICE: ServiceDescriptor = ServiceDescriptor {
     schemes: &["mysql", "mariadb", "mysql2"],
     port: 3306,
-    form: Form::Database,
-    naming: Naming::AnyCase,
+    form: LockUrlForm::Database,
+    naming: NamingRule::AnyCase,
     example: "mysql://USER@HOST/DATABASE?lock=NAME",
-    password: "MYSQL_PWD or ~/.my.cnf",
+    password_hint: "MYSQL_PWD or ~/.my.cnf",
     open: |url, ttl, warnings| Ok(Box::new(SessionLock::new(database(url, ttl, warnings)?))),
     open_lease: Some(|url, ttl, warnings| Ok(Box::new(SqlLease::new(database(url, ttl, warnings)?)))),
     observe: |url| Ok(Box::new(database(url, OBSERVER_TTL, &mut Vec::new())?)),
@@ -42,25 +42,25 @@ fn database(
     url: &LockUrl,
     ttl: Duration,
     warnings: &mut Vec<String>,
-) -> Result<Database<Host>, MysqlUrlError> {
-    let settings = Settings::read(url, &variable, warnings)?;
+) -> Result<LockDatabase<MysqlHost>, MysqlUrlError> {
+    let settings = MysqlUrlSettings::read(url, &variable, warnings)?;
     warnings.extend(settings.warning.clone());
     let hosts = settings
-        .places
+        .addresses
         .iter()
-        .map(|place| Host::new(&settings, place, ttl));
-    let members = Members {
+        .map(|address| MysqlHost::new(&settings, address, ttl));
+    let members = SqlHosts {
         all: hosts.collect(),
         ttl,
-        takes_first: settings.is_original,
+        uses_first_primary: settings.is_legacy_url,
     };
-    Ok(Database::new(members, &url.name))
+    Ok(LockDatabase::new(members, &url.name))
 }
 
 /// The first server of a URL, for `StoreUrl`. Nothing but the URL says where it is.
 pub(super) fn server(url: &LockUrl, warnings: &mut Vec<String>) -> Result<Opts, MysqlUrlError> {
-    url.options(settings::ORIGINAL)?;
-    let settings = Settings::read(url, &variable, warnings)?;
-    let login = Login::new(&settings, &settings.places[0], OBSERVER_TTL);
-    Ok(login.options(settings.tls.mode >= Mode::Require))
+    url.options(settings::LEGACY_OPTIONS)?;
+    let settings = MysqlUrlSettings::read(url, &variable, warnings)?;
+    let login = MysqlConnector::new(&settings, &settings.addresses[0], OBSERVER_TTL);
+    Ok(login.options(settings.tls.mode >= DatabaseTlsMode::Require))
 }

@@ -13,34 +13,37 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::errors::{self, is_blocked, lacks_table};
-use super::facts::{Facts, STATUS, VARIABLES};
-use super::login::Login;
-use super::settings::{Place, Settings};
+use super::facts::{MysqlFacts, STATUS, VARIABLES};
+use super::login::MysqlConnector;
+use super::settings::{MysqlAddress, MysqlUrlSettings};
 use crate::base::clock::boot_now;
 use crate::base::{Moment, hex};
 use crate::clients::ConnectionEnd;
 use crate::clients::versions::ServerVersion;
 use crate::clients::warnings::{warn, warn_if_old};
-use crate::locks::observer::{LockState, replica};
-use crate::locks::obstacle::{Obstacle, Progress};
-use crate::locks::servers::within;
-use crate::locks::sql::statements::{Access, Answer, StatementError};
-use crate::locks::sql::{self, About, Counter, LOGIN_MAX, Member, Purpose, Role, loses_numbers, lost};
-use crate::locks::{Number, Taken, Trouble};
+use crate::locks::hedging::within;
+use crate::locks::observer::{LockState, replica_error};
+use crate::locks::sql::statements::{StatementAccess, StatementError, StatementOutput};
+use crate::locks::sql::{
+    self, CounterState, LOGIN_MAX, SessionPurpose, SqlHost, SqlServerInfo, SqlServerRole, session_lost,
+    token_loss_warning,
+};
+use crate::locks::wait_reason::{AcquireProgress, WaitReason};
+use crate::locks::{Grant, LockError, LockToken};
 
 /// One host of a lock's URL.
-pub(super) struct Host {
-    login: Login,
+pub(super) struct MysqlHost {
+    login: MysqlConnector,
     ttl: Duration,
     /// The URL has no other host.
     is_alone: bool,
-    is_original: bool,
+    is_legacy_url: bool,
 }
 
-pub(super) struct Session {
-    link: Link,
-    about: About,
-    facts: Facts,
+pub(super) struct MysqlLockSession {
+    runner: StatementRunner,
+    server_info: SqlServerInfo,
+    facts: MysqlFacts,
     name: String,
     ttl: Duration,
     is_alone: bool,
@@ -50,19 +53,19 @@ pub(super) struct Session {
 
 /// A connection whose statements run in a task, because the library can't go on after a call that was dropped.
 /// If the link is dropped while it waits for a lock, the server takes it out of the queue.
-struct Link {
+struct StatementRunner {
     connection: Arc<Mutex<Conn>>,
     tasks: JoinSet<()>,
     end: ConnectionEnd,
 }
 
-impl Host {
-    pub(super) fn new(settings: &Settings, place: &Place, ttl: Duration) -> Host {
-        Host {
-            login: Login::new(settings, place, ttl),
+impl MysqlHost {
+    pub(super) fn new(settings: &MysqlUrlSettings, address: &MysqlAddress, ttl: Duration) -> MysqlHost {
+        MysqlHost {
+            login: MysqlConnector::new(settings, address, ttl),
             ttl,
-            is_alone: settings.places.len() == 1,
-            is_original: settings.is_original,
+            is_alone: settings.addresses.len() == 1,
+            is_legacy_url: settings.is_legacy_url,
         }
     }
 
@@ -71,8 +74,8 @@ impl Host {
         mut connection: Conn,
         end: ConnectionEnd,
         name: &str,
-        purpose: Purpose,
-    ) -> Result<Session, Error> {
+        purpose: SessionPurpose,
+    ) -> Result<MysqlLockSession, Error> {
         let began = Instant::now();
         let seconds = self.ttl.as_millis().div_ceil(1000);
         connection
@@ -80,39 +83,40 @@ impl Host {
             .await?;
         let round_trip = began.elapsed();
         connection.query_drop(TRANSACTIONS).await?;
-        let mut link = Link {
+        let mut runner = StatementRunner {
             connection: Arc::new(Mutex::new(connection)),
             tasks: JoinSet::new(),
             end,
         };
         let mut all: Vec<(String, Option<String>)> = Vec::new();
-        for question in [VARIABLES, STATUS] {
-            match link.rows(question.into()).await {
+        for query in [VARIABLES, STATUS] {
+            match runner.rows(query.into()).await {
                 Err(Error::Server(_forbidden)) => {}
                 rows => all.extend(rows?),
             }
         }
-        let facts = Facts::new(
+        let facts = MysqlFacts::new(
             all.into_iter()
                 .map(|(name, value)| (name, value.unwrap_or_default())),
         );
         warn_if_old(ServerVersion::of_mysql(facts.text("version")), self.shown());
-        let mut about = About {
+        let mut server_info = SqlServerInfo {
             identity: facts.identity(),
-            role: facts.role(!self.is_alone && !self.is_original),
+            role: facts.role(!self.is_alone && !self.is_legacy_url),
             round_trip,
-            warnings: facts.warnings((purpose == Purpose::SessionLock).then_some(self.ttl)),
+            warnings: facts.warnings((purpose == SessionPurpose::SessionLock).then_some(self.ttl)),
         };
         // With such a URL, every version takes the lock on the first server that lets it count.
-        let is_frozen = self.is_original && !name.is_empty();
-        let overrides_read_only = is_frozen && about.role != Role::Primary && link.may_write().await?;
+        let is_frozen = self.is_legacy_url && !name.is_empty();
+        let overrides_read_only =
+            is_frozen && server_info.role != SqlServerRole::Primary && runner.may_write().await?;
         if overrides_read_only {
-            about.role = Role::Primary;
-            about.warnings.push(OVERRIDES.into());
+            server_info.role = SqlServerRole::Primary;
+            server_info.warnings.push(OVERRIDES.into());
         }
-        Ok(Session {
-            link,
-            about,
+        Ok(MysqlLockSession {
+            runner,
+            server_info,
             facts,
             name: name.to_owned(),
             ttl: self.ttl,
@@ -122,33 +126,33 @@ impl Host {
     }
 }
 
-impl Member for Host {
-    type Session = Session;
+impl SqlHost for MysqlHost {
+    type Session = MysqlLockSession;
 
     const BATCH_MAX: usize = 200;
 
     fn shown(&self) -> String {
-        match &self.login.place {
-            Place::Tcp(name, port) if name.contains(':') => format!("[{name}]:{port}"),
-            Place::Tcp(name, port) => format!("{name}:{port}"),
-            Place::Socket(path) => path.clone(),
+        match &self.login.address {
+            MysqlAddress::Tcp(name, port) if name.contains(':') => format!("[{name}]:{port}"),
+            MysqlAddress::Tcp(name, port) => format!("{name}:{port}"),
+            MysqlAddress::Socket(path) => path.clone(),
         }
     }
 
-    async fn open(&self, name: &str, purpose: Purpose) -> Result<Session, Trouble> {
+    async fn open(&self, name: &str, purpose: SessionPurpose) -> Result<MysqlLockSession, LockError> {
         let (connection, end) = self.login.log_in().await?;
         within(LOGIN_MAX, self.prepare(connection, end, name, purpose)).await
     }
 }
 
-impl sql::Session for Session {
-    fn about(&self) -> &About {
-        &self.about
+impl sql::SqlLockSession for MysqlLockSession {
+    fn server_info(&self) -> &SqlServerInfo {
+        &self.server_info
     }
 
-    async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble> {
+    async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         if let Some(lease) = self.facts.lease().filter(|lease| *lease < self.ttl) {
-            return Err(Trouble::Refused(format!(
+            return Err(LockError::Refused(format!(
                 "the server limits wait_timeout to {lease:?}, so the lock could end before its ttl; use --ttl \
                 {lease:?} at most, or raise maximum-wait-timeout"
             )));
@@ -157,23 +161,26 @@ impl sql::Session for Session {
             return Ok(None);
         }
         let asked_at = boot_now();
-        let own: Option<(u64, u64, Option<String>)> = self.link.rows(self.about_lock(OWN)).await?.pop();
-        let (number, clock, engine) = own.ok_or_else(|| lost(OTHER_CONNECTION))?;
-        sql::warn_if_ahead(number, clock);
-        if let Some(engine) = engine.filter(|engine| FORGETFUL.contains(&&*engine.to_ascii_uppercase())) {
+        let own: Option<(u64, u64, Option<String>)> =
+            self.runner.rows(self.fill_for_lock(OWN_TOKEN)).await?.pop();
+        let (token, clock, engine) = own.ok_or_else(|| session_lost(OTHER_CONNECTION))?;
+        sql::warn_if_ahead(token, clock);
+        if let Some(engine) =
+            engine.filter(|engine| NON_DURABLE_ENGINES.contains(&&*engine.to_ascii_uppercase()))
+        {
             let setting = format!("the table fencegate_locks has the engine {engine}");
-            warn(&loses_numbers(
+            warn(&token_loss_warning(
                 &setting,
                 "run: ALTER TABLE fencegate_locks ENGINE=InnoDB",
             ));
         }
-        Ok(Some(Taken::of(number, asked_at)))
+        Ok(Some(Grant::of(token, asked_at)))
     }
 
-    async fn keep(&mut self) -> Result<Moment, Trouble> {
+    async fn renew(&mut self) -> Result<Moment, LockError> {
         let asked_at = boot_now();
-        let kept = self.link.rows(self.about_lock(KEEP)).await;
-        match kept.map_err(errors::at_renewal)?.pop() {
+        let renewed = self.runner.rows(self.fill_for_lock(RENEW)).await;
+        match renewed.map_err(errors::at_renewal)?.pop() {
             Some((true, true)) => Ok(asked_at),
             Some((true, false)) if self.is_alone => {
                 warn(
@@ -181,49 +188,49 @@ impl sql::Session for Session {
                 );
                 Ok(asked_at)
             }
-            Some((true, false)) => Err(Trouble::Lost(
+            Some((true, false)) => Err(LockError::Lost(
                 "the lock's server has become read-only, and the lock is free on the next primary".into(),
             )),
-            Some((false, _)) | None => Err(lost(OTHER_CONNECTION)),
+            Some((false, _)) | None => Err(session_lost(OTHER_CONNECTION)),
         }
     }
 
     fn end(&self) -> &ConnectionEnd {
-        &self.link.end
+        &self.runner.end
     }
 
-    async fn release(&mut self) -> Result<(), Trouble> {
-        self.link.rows::<Row>(self.about_lock(RELEASE)).await?;
+    async fn release(&mut self) -> Result<(), LockError> {
+        self.runner.rows::<Row>(self.fill_for_lock(RELEASE)).await?;
         Ok(())
     }
 
-    async fn read(&mut self, locks: &[String]) -> Result<Vec<Counter>, Trouble> {
+    async fn read(&mut self, locks: &[String]) -> Result<Vec<CounterState>, LockError> {
         // The row without a lock's place is there only on a primary.
         let primary = format!("SELECT NULL, 0, 0, 0 FROM DUAL WHERE {IS_WRITABLE}");
         let each = locks
             .iter()
             .enumerate()
-            .map(|(at, lock)| format!(" UNION ALL SELECT {at}, {}", self.with(STATE, lock)));
+            .map(|(at, lock)| format!(" UNION ALL SELECT {at}, {}", self.fill_placeholders(STATE, lock)));
         let statement = format!("{primary}{}", each.collect::<String>());
         let mut rows = self
-            .link
+            .runner
             .rows::<(Option<usize>, u64, bool, bool)>(statement)
             .await;
         if lacks_table(&rows) {
-            rows = self.link.rows(primary).await;
+            rows = self.runner.rows(primary).await;
         }
         let rows = rows?;
         if !rows.iter().any(|(at, ..)| at.is_none()) {
-            return Err(replica());
+            return Err(replica_error());
         }
-        let mut states = vec![Counter::Known(LockState::Free(None)); locks.len()];
+        let mut states = vec![CounterState::Known(LockState::Free(None)); locks.len()];
         for (at, last, is_held, is_of_lease) in rows {
             if let Some(state) = at.and_then(|at| states.get_mut(at)) {
                 // After a restart, other connections get the same ids.
                 let is_held = is_held && last >= self.facts.started();
                 *state = match is_of_lease {
-                    true => Counter::OfLease(last),
-                    false => Counter::Known(LockState::of(Some(Number::of(last)), is_held)),
+                    true => CounterState::OfLease(last),
+                    false => CounterState::Known(LockState::of(Some(LockToken::of(last)), is_held)),
                 };
             }
         }
@@ -235,39 +242,47 @@ impl sql::Session for Session {
     }
 
     fn fill(&self, statement: &str, lock: &str) -> String {
-        self.with(statement, lock)
+        self.fill_placeholders(statement, lock)
     }
 
     fn literal(text: &str) -> String {
         format!("X'{}'", hex(text.as_bytes()))
     }
 
-    async fn run(&mut self, statement: &str, _access: Access) -> Result<Answer, StatementError> {
-        let (rows, changed) = self.link.query(self.about_lock(statement)).await?;
+    async fn run(
+        &mut self,
+        statement: &str,
+        _access: StatementAccess,
+    ) -> Result<StatementOutput, StatementError> {
+        let (rows, changed) = self.runner.query(self.fill_for_lock(statement)).await?;
         let text = |value| from_value_opt::<Option<String>>(value).ok().flatten();
         let rows = rows
             .into_iter()
             .map(|row| row.unwrap().into_iter().map(text).collect());
-        Ok(Answer {
+        Ok(StatementOutput {
             rows: rows.collect(),
             changed,
         })
     }
 
     async fn prepare_for_lease(&mut self) -> Result<(), StatementError> {
-        let written = self.write(queue::REHEARSE).await?;
+        let written = self.write(queue::TEST_WRITE).await?;
         written.map(drop).ok_or(StatementError::Blocked)
     }
 }
 
-impl Session {
+impl MysqlLockSession {
     /// False if the lock is busy and `wait` is false.
-    async fn get_lock_and_count(&mut self, wait: bool, progress: &Progress) -> Result<bool, Trouble> {
+    async fn get_lock_and_count(
+        &mut self,
+        wait: bool,
+        progress: &AcquireProgress,
+    ) -> Result<bool, LockError> {
         let mut has_lock = false;
         let mut ended_lease = 0;
         while has_lock || self.get_lock(wait, progress).await? {
             has_lock = true;
-            progress.note(Obstacle::Commit);
+            progress.record(WaitReason::Commit);
             match self
                 .write(&COUNT.replace("{ended_lease}", &ended_lease.to_string()))
                 .await?
@@ -275,10 +290,10 @@ impl Session {
                 Some(1..) => return Ok(true),
                 Some(0) => match sql::after_lease(self, wait, progress).await? {
                     Some(token) => ended_lease = token,
-                    None => return sql::Session::release(self).await.map(|()| false),
+                    None => return sql::SqlLockSession::release(self).await.map(|()| false),
                 },
                 None => {
-                    sql::Session::release(self).await?;
+                    sql::SqlLockSession::release(self).await?;
                     has_lock = false;
                     sql::wait_for_table(progress).await;
                 }
@@ -289,21 +304,21 @@ impl Session {
 
     /// Writes to the table, and makes it if it is missing. Returns the number of changed rows, or `None` if another
     /// session is in the way.
-    async fn write(&mut self, statement: &str) -> Result<Option<u64>, Trouble> {
-        let mut written = self.link.query(self.about_lock(statement)).await;
+    async fn write(&mut self, statement: &str) -> Result<Option<u64>, LockError> {
+        let mut written = self.runner.query(self.fill_for_lock(statement)).await;
         if lacks_table(&written) {
             if !self.make_table().await? {
                 return Ok(None);
             }
-            written = self.link.query(self.about_lock(statement)).await;
+            written = self.runner.query(self.fill_for_lock(statement)).await;
         }
         if is_blocked(&written) {
             return Ok(None);
         }
         if let Some(what) = errors::denial(&written) {
-            return Err(Trouble::Refused(format!(
+            return Err(LockError::Refused(format!(
                 "{what}; {}",
-                sql::cure(self, Access::Write).await
+                sql::grant_hint(self, StatementAccess::Write).await
             )));
         }
         let (_rows, changed) = written?;
@@ -311,35 +326,37 @@ impl Session {
     }
 
     /// False if another session is in the way.
-    async fn make_table(&mut self) -> Result<bool, Trouble> {
-        let made = self.link.query(TABLE.into()).await;
+    async fn make_table(&mut self) -> Result<bool, LockError> {
+        let made = self.runner.query(TABLE.into()).await;
         if is_blocked(&made) {
             return Ok(false);
         }
-        match made.map_err(Trouble::from) {
-            Err(Trouble::Refused(what)) => Err(Trouble::Refused(format!(
+        match made.map_err(LockError::from) {
+            Err(LockError::Refused(what)) => Err(LockError::Refused(format!(
                 "{what}; to count the locks' holders a table is needed; {}",
-                sql::cure(self, Access::Write).await
+                sql::grant_hint(self, StatementAccess::Write).await
             ))),
             made => made.map(|_| true),
         }
     }
 
-    fn about_lock(&self, statement: &str) -> String {
-        self.with(statement, &self.name)
+    fn fill_for_lock(&self, statement: &str) -> String {
+        self.fill_placeholders(statement, &self.name)
     }
 
     /// Fills in the name of a lock, and the words of the shared statements. In hex digits the name needs no escapes,
     /// whatever the character set is.
-    fn with(&self, statement: &str, lock: &str) -> String {
+    fn fill_placeholders(&self, statement: &str, lock: &str) -> String {
         let name = format!(
             "CONVERT(CONVERT(X'{}' {}",
             hex(lock.as_bytes()),
             self.facts.conversion()
         );
-        let statement = WORDS.iter().fold(statement.to_owned(), |text, (word, meaning)| {
-            text.replace(word, meaning)
-        });
+        let statement = PLACEHOLDERS
+            .iter()
+            .fold(statement.to_owned(), |text, (word, meaning)| {
+                text.replace(word, meaning)
+            });
         statement
             .replace(
                 "{is_writable}",
@@ -353,7 +370,7 @@ impl Session {
     }
 }
 
-impl Link {
+impl StatementRunner {
     /// The server checks `read_only` before it looks for the table.
     async fn may_write(&mut self) -> Result<bool, Error> {
         match self.rows::<Row>(WRITE_NOTHING.into()).await {
@@ -373,10 +390,10 @@ impl Link {
     async fn query(&mut self, statement: String) -> Result<(Vec<Row>, u64), Error> {
         while self.tasks.try_join_next().is_some() {}
         let mut connection = Arc::clone(&self.connection).lock_owned().await;
-        let (answer, answered) = oneshot::channel();
+        let (sender, answered) = oneshot::channel();
         self.tasks.spawn(async move {
             let rows = connection.query::<Row, _>(statement).await;
-            drop(answer.send(rows.map(|rows| (rows, connection.affected_rows()))));
+            drop(sender.send(rows.map(|rows| (rows, connection.affected_rows()))));
         });
         answered.await.map_err(|_| DriverError::ConnectionClosed)?
     }
@@ -390,7 +407,7 @@ const SETTINGS: &str = "autocommit = 1, sql_mode = '', time_zone = '+00:00', sql
 const TRANSACTIONS: &str =
     "COMMIT AND NO CHAIN NO RELEASE; SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ WRITE";
 
-const WORDS: [(&str, &str); 15] = [
+const PLACEHOLDERS: [(&str, &str); 15] = [
     ("{locks}", "fencegate_locks"),
     ("{leases}", "fencegate_leases"),
     ("{runs}", "fencegate_runs"),
@@ -416,7 +433,7 @@ const OWN_USER: &str = "CONCAT(QUOTE(LEFT(CURRENT_USER(), CHAR_LENGTH(CURRENT_US
     '@', QUOTE(SUBSTRING_INDEX(CURRENT_USER(), '@', -1)))";
 const IS_WRITABLE: &str = "@@read_only IN ('0', 'OFF')";
 
-const KEEP: &str = "SELECT IS_USED_LOCK({name}) <=> CONNECTION_ID(), {is_writable}";
+const RENEW: &str = "SELECT IS_USED_LOCK({name}) <=> CONNECTION_ID(), {is_writable}";
 const RELEASE: &str = "DO RELEASE_LOCK({name})";
 
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS fencegate_locks \
@@ -428,7 +445,7 @@ const COUNT: &str = "INSERT INTO fencegate_locks VALUES ({key}, {clock}, CONNECT
 /// The number that this connection has counted, the clock, and the table's engine. A connection that has lost
 /// the lock gets no row, so it never reads its successor's number. `read_only` doesn't stop an administrator's
 /// account from counting.
-const OWN: &str = "SELECT epoch, CAST({clock} AS UNSIGNED), (SELECT MAX(engine) FROM information_schema.tables \
+const OWN_TOKEN: &str = "SELECT epoch, CAST({clock} AS UNSIGNED), (SELECT MAX(engine) FROM information_schema.tables \
     WHERE table_schema = DATABASE() AND table_name = 'fencegate_locks') FROM fencegate_locks \
     WHERE name = {key} AND connection = CONNECTION_ID() AND IS_USED_LOCK({name}) = CONNECTION_ID() AND {is_writable}";
 /// The last number, whether the connection that it was given to still holds the lock, and whether a lease has got it.
@@ -439,5 +456,5 @@ const WRITE_NOTHING: &str = "UPDATE fencegate_locks SET epoch = 0 WHERE FALSE";
 
 const OVERRIDES: &str = "the lock is on a server with read_only, because this account may write there; it \
     excludes no holder on the primary. Use an account without that right, or --name, for all holders at once";
-const FORGETFUL: [&str; 2] = ["MEMORY", "MYISAM"];
+const NON_DURABLE_ENGINES: [&str; 2] = ["MEMORY", "MYISAM"];
 const OTHER_CONNECTION: &str = "a different connection answered, or the server has become read-only; behind a proxy, use --lease on all hosts of the job";

@@ -5,39 +5,39 @@ use tokio_postgres::error::{Severity, SqlState};
 
 use super::SERVICE;
 use crate::clients::postgres::{has_class, text_of};
-use crate::locks::Trouble;
-use crate::locks::sql::login::LoginError;
-use crate::locks::sql::{NO_POOLER, lost};
+use crate::locks::LockError;
+use crate::locks::sql::login::SqlLoginError;
+use crate::locks::sql::{NO_POOLER, session_lost};
 
-impl From<Error> for Trouble {
-    fn from(error: Error) -> Trouble {
+impl From<Error> for LockError {
+    fn from(error: Error) -> LockError {
         let text = text_of(&error);
         let Some(code) = error.code().map(SqlState::code) else {
-            return Trouble::Away(text);
+            return LockError::Away(text);
         };
         match code {
             // A standby, and a database that takes no connections at present.
-            "25006" | "55000" => Trouble::Away(text),
+            "25006" | "55000" => LockError::Away(text),
             // Time limits, for a lock and for a transaction.
-            "55P03" | "25P03" | "25P04" => Trouble::Away(text),
+            "55P03" | "25P03" | "25P04" => LockError::Away(text),
             // The connection, a conflict, the server's resources, an operator, the system.
-            _ if has_class(&error, &["08", "40", "53", "57", "58"]) => Trouble::Away(text),
+            _ if has_class(&error, &["08", "40", "53", "57", "58"]) => LockError::Away(text),
             "42501" if text.contains("fencegate_locks") => {
                 refused(&text, &format!("as an administrator, run: {GRANT}"))
             }
             "42501" if text.contains("for schema") => refused(&text, NO_SCHEMA),
-            _ => Trouble::Refused(format!("PostgreSQL refuses: {text}")),
+            _ => LockError::Refused(format!("PostgreSQL refuses: {text}")),
         }
     }
 }
 
-pub(super) fn at_login(error: Error) -> LoginError {
+pub(super) fn at_login(error: Error) -> SqlLoginError {
     let text = text_of(&error);
     let check = format!(
         "check the user, and the password in {} or in a gate's password_file",
-        SERVICE.password
+        SERVICE.password_hint
     );
-    let trouble = match error.code().map(SqlState::code) {
+    let lock_error = match error.code().map(SqlState::code) {
         Some("28P01") => refused(&text, &check),
         Some("28000") => refused(&text, "check the user, and the lines for it in pg_hba.conf"),
         Some("42704") if text.contains("idle_session_timeout") => {
@@ -55,32 +55,32 @@ pub(super) fn at_login(error: Error) -> LoginError {
             refused(&text, &check)
         }
         // The library has no codes for its own errors.
-        None if text.contains("password missing") => Trouble::Refused(format!(
+        None if text.contains("password missing") => LockError::Refused(format!(
             "PostgreSQL asks for a password; put it into {}",
-            SERVICE.password
+            SERVICE.password_hint
         )),
-        None if text.starts_with("authentication error") => Trouble::Refused(format!(
+        None if text.starts_with("authentication error") => LockError::Refused(format!(
             "{text}; the login must be by password, certificate or peer, and channel_binding=require needs SCRAM and TLS"
         )),
         // With TLS 1.3, the server refuses a client's certificate after the handshake.
         None if text.contains("fatal alert") => {
-            Trouble::Refused(format!("TLS fails: {text}; check sslcert and sslkey"))
+            LockError::Refused(format!("TLS fails: {text}; check sslcert and sslkey"))
         }
-        _ => return Trouble::from(error).into(),
+        _ => return LockError::from(error).into(),
     };
-    LoginError::MayDependOnTls(trouble)
+    SqlLoginError::MayDependOnTls(lock_error)
 }
 
 /// A session outlives a statement that fails or is cancelled, and so does its lock.
-pub(super) fn at_renewal(error: &Error) -> Trouble {
+pub(super) fn at_renewal(error: &Error) -> LockError {
     match error.as_db_error().and_then(|error| error.parsed_severity()) {
-        Some(Severity::Error) => Trouble::Away(text_of(error)),
-        _ => lost(&text_of(error)),
+        Some(Severity::Error) => LockError::Away(text_of(error)),
+        _ => session_lost(&text_of(error)),
     }
 }
 
-fn refused(text: &str, cure: &str) -> Trouble {
-    Trouble::Refused(format!("PostgreSQL refuses: {text}; {cure}"))
+fn refused(text: &str, hint: &str) -> LockError {
+    LockError::Refused(format!("PostgreSQL refuses: {text}; {hint}"))
 }
 
 const NO_SCHEMA: &str = "it has the tables of this database's locks, so grant the user USAGE on that schema";

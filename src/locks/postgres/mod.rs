@@ -9,23 +9,23 @@ mod settings;
 
 use std::time::Duration;
 
-pub use self::server::Server;
-use self::session::Host;
-use self::settings::Settings;
+pub use self::server::PostgresConnector;
+use self::session::PostgresHost;
+use self::settings::PostgresUrlSettings;
 pub(crate) use self::settings::{PostgresUrlError, is_direct_service};
-use super::naming::Naming;
-use super::sql::{Database, Members, SessionLock, SqlLease};
-use super::{OBSERVER_TTL, Service, variable};
+use super::naming::NamingRule;
+use super::sql::{LockDatabase, SessionLock, SqlHosts, SqlLease};
+use super::{OBSERVER_TTL, ServiceDescriptor, variable};
 use crate::base::TokenFormat;
-use crate::endpoint::lock_url::{Form, LockUrl};
+use crate::endpoint::lock_url::{LockUrl, LockUrlForm};
 
-pub(super) const SERVICE: Service = Service {
+pub(super) const SERVICE: ServiceDescriptor = ServiceDescriptor {
     schemes: &["postgres", "postgresql", "postgis"],
     port: 5432,
-    form: Form::Database,
-    naming: Naming::Integers,
+    form: LockUrlForm::Database,
+    naming: NamingRule::Integers,
     example: "postgres://USER@HOST/DATABASE?lock=NAME",
-    password: "PGPASSWORD or ~/.pgpass",
+    password_hint: "PGPASSWORD or ~/.pgpass",
     open: |url, ttl, warnings| Ok(Box::new(SessionLock::new(database(url, ttl, warnings)?))),
     open_lease: Some(|url, ttl, warnings| Ok(Box::new(SqlLease::new(database(url, ttl, warnings)?)))),
     observe: |url| Ok(Box::new(database(url, OBSERVER_TTL, &mut Vec::new())?)),
@@ -38,29 +38,32 @@ fn database(
     url: &LockUrl,
     ttl: Duration,
     warnings: &mut Vec<String>,
-) -> Result<Database<Host>, PostgresUrlError> {
-    let settings = Settings::read(url, &variable, warnings)?;
+) -> Result<LockDatabase<PostgresHost>, PostgresUrlError> {
+    let settings = PostgresUrlSettings::read(url, &variable, warnings)?;
     let hosts = settings
-        .places
+        .servers
         .iter()
-        .map(|place| Host::new(&settings, place, ttl));
-    let members = Members {
+        .map(|address| PostgresHost::new(&settings, address, ttl));
+    let members = SqlHosts {
         all: hosts.collect::<Result<_, _>>()?,
         ttl,
-        takes_first: settings.is_original,
+        uses_first_primary: settings.is_legacy_url,
     };
-    Ok(Database::new(members, &url.name))
+    Ok(LockDatabase::new(members, &url.name))
 }
 
 /// The first server of a URL, for `StoreUrl`. Nothing but the URL says where it is.
-pub(super) fn server(url: &LockUrl, warnings: &mut Vec<String>) -> Result<Server, PostgresUrlError> {
-    url.options(settings::ORIGINAL)?;
+pub(super) fn server(
+    url: &LockUrl,
+    warnings: &mut Vec<String>,
+) -> Result<PostgresConnector, PostgresUrlError> {
+    url.options(settings::LEGACY_OPTIONS)?;
     let obeyed = "HOME USER PGUSER PGPASSWORD PGPASSFILE PGSSLROOTCERT";
     let variables = |name: &str| variable(name).filter(|_| obeyed.split(' ').any(|one| one == name));
-    let mut settings = Settings::read(url, &variables, warnings)?;
+    let mut settings = PostgresUrlSettings::read(url, &variables, warnings)?;
     settings.tls.pair = None;
     settings.binding = tokio_postgres::config::ChannelBinding::Disable;
-    let mut server = Server::new(&settings, &settings.places[0], OBSERVER_TTL)?;
+    let mut server = PostgresConnector::new(&settings, &settings.servers[0], OBSERVER_TTL)?;
     server.config.application_name("fencegate bypass");
     Ok(server)
 }

@@ -6,14 +6,14 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tokio_postgres::{Client, Error};
 
-use super::server::Server;
+use super::server::PostgresConnector;
 
 /// Asks which session answers, in turns over this connection and a second one. A pooler that prefers its last session
 /// gives both the same one. Any other order changes the session of a connection.
 pub(super) async fn shares_sessions(
     own: &Client,
-    server: &Server,
-    patience: Duration,
+    server: &PostgresConnector,
+    limit: Duration,
 ) -> Result<bool, Error> {
     // A user may have the right to only one connection, and a pool only one session.
     let mut second = server.log_in().await.ok();
@@ -21,7 +21,7 @@ pub(super) async fn shares_sessions(
     let mut of_second = None;
     for _ in 0..ROUNDS {
         if let Some(connection) = &second {
-            match timeout(patience, session_of(&connection.client)).await {
+            match timeout(limit, session_of(&connection.client)).await {
                 Ok(Ok(other)) if other == session || *of_second.get_or_insert(other.clone()) != other => {
                     return Ok(true);
                 }

@@ -10,31 +10,32 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error, Row};
 
-use super::server::Server;
-use super::settings::{Place, Settings};
+use super::server::PostgresConnector;
+use super::settings::{PostgresAddress, PostgresUrlSettings};
 use super::{errors, pooler};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::clients::ConnectionEnd;
-use crate::clients::postgres::Connection;
+use crate::clients::postgres::PostgresClientConnection;
 use crate::clients::warnings::warn;
-use crate::locks::observer::{LockState, replica};
-use crate::locks::obstacle::{Obstacle, Progress};
-use crate::locks::servers::{PATIENCE, within};
-use crate::locks::sql::statements::{Access, Answer, StatementError};
+use crate::locks::hedging::{REQUEST_TIMEOUT, within};
+use crate::locks::observer::{LockState, replica_error};
+use crate::locks::sql::statements::{StatementAccess, StatementError, StatementOutput};
 use crate::locks::sql::{
-    self, About, Counter, LOGIN_MAX, Member, NO_POOLER, Purpose, Role, TRY_MAX, loses_numbers, lost,
+    self, CounterState, LOGIN_MAX, NO_POOLER, SessionPurpose, SqlHost, SqlServerInfo, SqlServerRole, TRY_MAX,
+    session_lost, token_loss_warning,
 };
-use crate::locks::{Number, Taken, Trouble};
-use crate::net::as_libpq::UnfitOption;
+use crate::locks::wait_reason::{AcquireProgress, WaitReason};
+use crate::locks::{Grant, LockError, LockToken};
+use crate::net::as_libpq::TlsOptionError;
 
 /// One host of a lock's URL.
 #[derive(Clone)]
-pub(super) struct Host {
+pub(super) struct PostgresHost {
     /// With the user's options alone.
-    server: Server,
+    server: PostgresConnector,
     /// With the options of a session lock too.
-    for_session_lock: Server,
+    for_session_lock: PostgresConnector,
     ttl: Duration,
     /// The application's schema.
     schema: Option<String>,
@@ -42,21 +43,21 @@ pub(super) struct Host {
     is_alone: bool,
 }
 
-pub(super) struct Session {
-    host: Host,
-    link: Connection,
-    about: About,
+pub(super) struct PostgresLockSession {
+    host: PostgresHost,
+    connection: PostgresClientConnection,
+    server_info: SqlServerInfo,
     /// The advisory lock's key.
     key: i64,
     name: String,
     /// The quoted schema of the table `fencegate_locks`, once it was looked up.
     schema: Option<String>,
-    settings: SessionSettings,
+    settings: SessionOptionsState,
 }
 
 /// Whether the options of a session lock have reached the server.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum SessionSettings {
+enum SessionOptionsState {
     /// The session has begun with them, so it is this client's own.
     FromLogin,
     /// A pooler has dropped them.
@@ -65,9 +66,13 @@ enum SessionSettings {
     Unknown,
 }
 
-impl Host {
-    pub(super) fn new(settings: &Settings, place: &Place, ttl: Duration) -> Result<Host, UnfitOption> {
-        let mut server = Server::new(settings, place, ttl)?;
+impl PostgresHost {
+    pub(super) fn new(
+        settings: &PostgresUrlSettings,
+        host: &PostgresAddress,
+        ttl: Duration,
+    ) -> Result<PostgresHost, TlsOptionError> {
+        let mut server = PostgresConnector::new(settings, host, ttl)?;
         if !settings.options.is_empty() {
             server.config.options(&settings.options);
         }
@@ -80,65 +85,69 @@ impl Host {
         );
         let mut for_session_lock = server.clone();
         for_session_lock.config.options(options.trim_start());
-        Ok(Host {
+        Ok(PostgresHost {
             server,
             for_session_lock,
             ttl,
             schema: settings.schema.clone(),
-            is_alone: settings.places.len() == 1,
+            is_alone: settings.servers.len() == 1,
         })
     }
 
     /// Sends all its statements at once.
-    async fn prepare(&self, link: Connection, name: &str) -> Result<Session, Error> {
+    async fn prepare(
+        &self,
+        connection: PostgresClientConnection,
+        name: &str,
+    ) -> Result<PostgresLockSession, Error> {
         let began = Instant::now();
-        let client = &link.client;
+        let client = &connection.client;
         let facts = async { client.query_typed_one(FACTS, &[(&name, Type::TEXT)]).await };
         let (facts, risks) = tokio::join!(biased; facts, client.query_typed_one(RISKS, &[]));
         let facts = facts?;
         let risks = risks.ok();
-        let about = About {
+        let server_info = SqlServerInfo {
             identity: facts.get("identity"),
             role: self.role(&facts, risks.as_ref()),
             round_trip: began.elapsed(),
             warnings: risks.as_ref().map(warnings).unwrap_or_default(),
         };
-        Ok(Session {
+        Ok(PostgresLockSession {
             key: name.parse().unwrap_or_else(|_| facts.get("hash")),
             name: name.to_owned(),
             // A role with a schema of its own would count there, and not see the leases.
             schema: risks.as_ref().and_then(|risks| risks.get("schema_of_leases")),
-            settings: risks.map_or(SessionSettings::Unknown, |risks| self.settings(&risks)),
+            settings: risks.map_or(SessionOptionsState::Unknown, |risks| self.settings(&risks)),
             host: self.clone(),
-            link,
-            about,
+            connection,
+            server_info,
         })
     }
 
-    fn role(&self, facts: &Row, risks: Option<&Row>) -> Role {
+    fn role(&self, facts: &Row, risks: Option<&Row>) -> SqlServerRole {
         // What is set for a role or a database is the same on all members. What is set for one server tells
         // clients with several hosts to go elsewhere.
         let is_for_all = risks.is_some_and(|risks| risks.get("is_read_only_everywhere"));
         match (facts.get("is_standby"), facts.get("is_read_only")) {
-            (true, _) => Role::Replica("it is in recovery"),
-            (false, false) => Role::Primary,
-            (false, true) if self.is_alone || is_for_all => Role::Reluctant,
-            (false, true) => Role::Replica("default_transaction_read_only is on"),
+            (true, _) => SqlServerRole::Replica("it is in recovery"),
+            (false, false) => SqlServerRole::Primary,
+            (false, true) if self.is_alone || is_for_all => SqlServerRole::ReadOnlyByDefault,
+            (false, true) => SqlServerRole::Replica("default_transaction_read_only is on"),
         }
     }
 
-    fn settings(&self, risks: &Row) -> SessionSettings {
+    fn settings(&self, risks: &Row) -> SessionOptionsState {
         let is_ttl = u128::try_from(risks.get::<_, i64>("lease")) == Ok(self.ttl.as_millis());
         match (is_ttl, risks.get("is_from_login")) {
-            (true, true) => SessionSettings::FromLogin,
-            (true, false) => SessionSettings::Unknown,
-            (false, _) => SessionSettings::OtherTimeout,
+            (true, true) => SessionOptionsState::FromLogin,
+            (true, false) => SessionOptionsState::Unknown,
+            (false, _) => SessionOptionsState::OtherTimeout,
         }
     }
 }
 
-impl Member for Host {
-    type Session = Session;
+impl SqlHost for PostgresHost {
+    type Session = PostgresLockSession;
 
     const BATCH_MAX: usize = 2000;
 
@@ -146,37 +155,37 @@ impl Member for Host {
         self.server.address.clone()
     }
 
-    async fn open(&self, name: &str, purpose: Purpose) -> Result<Session, Trouble> {
-        let link = match purpose {
-            Purpose::SessionLock => self.for_session_lock.log_in().await?,
-            Purpose::Statements => self.server.log_in().await?,
+    async fn open(&self, name: &str, purpose: SessionPurpose) -> Result<PostgresLockSession, LockError> {
+        let connection = match purpose {
+            SessionPurpose::SessionLock => self.for_session_lock.log_in().await?,
+            SessionPurpose::Statements => self.server.log_in().await?,
         };
-        within(LOGIN_MAX, self.prepare(link, name)).await
+        within(LOGIN_MAX, self.prepare(connection, name)).await
     }
 }
 
-impl sql::Session for Session {
-    fn about(&self) -> &About {
-        &self.about
+impl sql::SqlLockSession for PostgresLockSession {
+    fn server_info(&self) -> &SqlServerInfo {
+        &self.server_info
     }
 
-    async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble> {
+    async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         self.prepare_for_session_lock().await?;
         let commit_time = self.until_writable(progress).await?;
-        if !queue::take(self.client(), self.key, wait, progress).await? {
+        if !queue::acquire(self.client(), self.key, wait, progress).await? {
             return Ok(None);
         }
         // The table may have been locked during the wait. A waiter then gives the lock up, and begins again.
-        let patience = match wait {
-            true => COUNT_MAX + (commit_time + self.about.round_trip) * 4,
+        let limit = match wait {
+            true => COUNT_MAX + (commit_time + self.server_info.round_trip) * 4,
             false => TRY_MAX,
         };
         let mut ended_lease = 0;
         let (number, mut asked_at) = loop {
             let asked_at = boot_now();
-            progress.note(Obstacle::Commit);
-            let counting = timeout(patience, self.count(ended_lease));
-            if let Some(number) = counting.await.map_err(|_late| progress.trouble())?? {
+            progress.record(WaitReason::Commit);
+            let counting = timeout(limit, self.count(ended_lease));
+            if let Some(number) = counting.await.map_err(|_late| progress.to_error())?? {
                 break (number, asked_at);
             }
             match sql::after_lease(self, wait, progress).await? {
@@ -186,27 +195,27 @@ impl sql::Session for Session {
         };
         // The commit may have waited for a standby or for a lock on the table.
         if boot_now().since(asked_at) > self.host.ttl / 10 {
-            asked_at = self.keep().await?;
+            asked_at = self.renew().await?;
         }
-        Ok(Some(Taken::of(number, asked_at)))
+        Ok(Some(Grant::of(number, asked_at)))
     }
 
-    async fn keep(&mut self) -> Result<Moment, Trouble> {
+    async fn renew(&mut self) -> Result<Moment, LockError> {
         let asked_at = boot_now();
-        let kept = self.about_lock(KEEP).await;
-        match kept.map_err(|error| errors::at_renewal(&error))?.get(0) {
+        let renewed = self.query_for_lock(RENEW).await;
+        match renewed.map_err(|error| errors::at_renewal(&error))?.get(0) {
             true => Ok(asked_at),
-            false => Err(lost(&format!(
+            false => Err(session_lost(&format!(
                 "a different session answered; behind a pooler, {NO_POOLER}"
             ))),
         }
     }
 
     fn end(&self) -> &ConnectionEnd {
-        &self.link.end
+        &self.connection.end
     }
 
-    async fn release(&mut self) -> Result<(), Trouble> {
+    async fn release(&mut self) -> Result<(), LockError> {
         Ok(self.client().batch_execute(RELEASE).await?)
     }
 
@@ -215,19 +224,19 @@ impl sql::Session for Session {
         let cancelling = self
             .host
             .server
-            .cancel(self.client().cancel_token(), self.link.has_tls);
-        let _best_effort = timeout(PATIENCE, cancelling).await;
+            .cancel(self.client().cancel_token(), self.connection.has_tls);
+        let _best_effort = timeout(REQUEST_TIMEOUT, cancelling).await;
     }
 
-    async fn read(&mut self, locks: &[String]) -> Result<Vec<Counter>, Trouble> {
+    async fn read(&mut self, locks: &[String]) -> Result<Vec<CounterState>, LockError> {
         let standby = self.client().query_typed_one("SELECT pg_is_in_recovery()", &[]);
         let (standby, mut states) = tokio::join!(standby, self.states(locks));
         if standby?.get(0) {
-            return Err(replica());
+            return Err(replica_error());
         }
-        if is(&states, &[SqlState::UNDEFINED_TABLE]) {
+        if has_error_code(&states, &[SqlState::UNDEFINED_TABLE]) {
             if !self.find_table().await? {
-                return Ok(vec![Counter::Known(LockState::Free(None)); locks.len()]);
+                return Ok(vec![CounterState::Known(LockState::Free(None)); locks.len()]);
             }
             states = self.states(locks).await;
         }
@@ -239,14 +248,18 @@ impl sql::Session for Session {
     }
 
     fn fill(&self, statement: &str, lock: &str) -> String {
-        self.with_words(statement, lock)
+        self.fill_placeholders(statement, lock)
     }
 
     fn literal(text: &str) -> String {
         tables::literal(text)
     }
 
-    async fn run(&mut self, statement: &str, access: Access) -> Result<Answer, StatementError> {
+    async fn run(
+        &mut self,
+        statement: &str,
+        access: StatementAccess,
+    ) -> Result<StatementOutput, StatementError> {
         self.run_beside_table(statement, access).await
     }
 
@@ -255,30 +268,30 @@ impl sql::Session for Session {
     }
 }
 
-impl Session {
+impl PostgresLockSession {
     fn client(&self) -> &Client {
-        &self.link.client
+        &self.connection.client
     }
 
     /// The settings come after the check, because they would stay in a session that a pooler shares.
-    async fn prepare_for_session_lock(&self) -> Result<(), Trouble> {
-        let patience = PATIENCE + self.about.round_trip * 3;
-        let checking = pooler::shares_sessions(self.client(), &self.host.for_session_lock, patience);
-        if self.settings != SessionSettings::FromLogin && within(TRY_MAX, checking).await? {
-            return Err(Trouble::Refused(format!(
+    async fn prepare_for_session_lock(&self) -> Result<(), LockError> {
+        let limit = REQUEST_TIMEOUT + self.server_info.round_trip * 3;
+        let checking = pooler::shares_sessions(self.client(), &self.host.for_session_lock, limit);
+        if self.settings != SessionOptionsState::FromLogin && within(TRY_MAX, checking).await? {
+            return Err(LockError::Refused(format!(
                 "a pooler shares the server's sessions between its clients, so no session can keep the lock; {NO_POOLER}"
             )));
         }
-        if self.settings == SessionSettings::OtherTimeout {
+        if self.settings == SessionOptionsState::OtherTimeout {
             warn(&format!(
                 "the session's idle_session_timeout is not the ttl, so two jobs may get the lock, or none; {NO_POOLER}"
             ));
         }
         let settings = [
             // Older servers would refuse a login with this option.
-            (self.link.version >= 17, "SET transaction_timeout = 0"),
+            (self.connection.version >= 17, "SET transaction_timeout = 0"),
             (
-                self.about.role == Role::Reluctant,
+                self.server_info.role == SqlServerRole::ReadOnlyByDefault,
                 "SET default_transaction_read_only = off",
             ),
         ];
@@ -288,15 +301,15 @@ impl Session {
         Ok(())
     }
 
-    async fn about_lock(&self, statement: &str) -> Result<Row, Error> {
+    async fn query_for_lock(&self, statement: &str) -> Result<Row, Error> {
         self.client()
             .query_typed_one(statement, &[(&self.key, Type::INT8)])
             .await
     }
 
-    async fn states(&self, locks: &[String]) -> Result<Vec<Counter>, Error> {
+    async fn states(&self, locks: &[String]) -> Result<Vec<CounterState>, Error> {
         let keys: Vec<Option<i64>> = locks.iter().map(|lock| lock.parse().ok()).collect();
-        let statement = self.with_words(STATES, "");
+        let statement = self.fill_placeholders(STATES, "");
         let rows = self
             .client()
             .query_typed(
@@ -307,21 +320,21 @@ impl Session {
         let state = |row: &Row| {
             let last = row.get::<_, Option<i64>>(0).map(i64::unsigned_abs);
             match last.filter(|_| row.get(2)) {
-                Some(token) => Counter::OfLease(token),
-                None => Counter::Known(LockState::of(last.map(Number::of), row.get(1))),
+                Some(token) => CounterState::OfLease(token),
+                None => CounterState::Known(LockState::of(last.map(LockToken::of), row.get(1))),
             }
         };
         Ok(rows.iter().map(state).collect())
     }
 
     /// Waits until a number could be committed, or another session has the lock. Returns how long a commit took.
-    async fn until_writable(&mut self, progress: &Progress) -> Result<Duration, Trouble> {
+    async fn until_writable(&mut self, progress: &AcquireProgress) -> Result<Duration, LockError> {
         while !queue::is_held(self.client(), self.key).await? {
-            sql::note_write(progress);
+            sql::record_write_start(progress);
             let began = Instant::now();
-            if timeout(TRY_MAX, self.rehearse())
+            if timeout(TRY_MAX, self.test_write())
                 .await
-                .map_err(|_late| progress.trouble())??
+                .map_err(|_late| progress.to_error())??
             {
                 return Ok(began.elapsed());
             }
@@ -332,17 +345,17 @@ impl Session {
 
     /// Counts, and takes that back. The commit still waits for the standbys, but keeps no row locked meanwhile.
     /// False if another session is in the way.
-    async fn rehearse(&mut self) -> Result<bool, Trouble> {
+    async fn test_write(&mut self) -> Result<bool, LockError> {
         let statements = |count: String| {
             format!("BEGIN; SET LOCAL lock_timeout = '1s'; SAVEPOINT s; {count}; ROLLBACK TO s; COMMIT")
         };
         let mut tried = self.client().batch_execute(&statements(self.counting(0))).await;
-        if is(&tried, &[SqlState::UNDEFINED_TABLE]) {
+        if has_error_code(&tried, &[SqlState::UNDEFINED_TABLE]) {
             self.client().batch_execute("ROLLBACK").await?;
             self.provide_table().await?;
             tried = self.client().batch_execute(&statements(self.counting(0))).await;
         }
-        if is(&tried, &[SqlState::LOCK_NOT_AVAILABLE]) {
+        if has_error_code(&tried, &[SqlState::LOCK_NOT_AVAILABLE]) {
             self.client().batch_execute("ROLLBACK").await?;
             return Ok(false);
         }
@@ -352,23 +365,23 @@ impl Session {
 
     /// Counts this session as a holder, and returns its number. `None` if a lease has got the last token, unless that
     /// token is `ended_lease`.
-    async fn count(&mut self, ended_lease: u64) -> Result<Option<u64>, Trouble> {
+    async fn count(&mut self, ended_lease: u64) -> Result<Option<u64>, LockError> {
         // pgpool can leave a transaction open after an INSERT of the extended protocol, so this uses the simple one.
         let mut counted = self.send(&self.counting(ended_lease)).await;
-        if is(&counted, &[SqlState::UNDEFINED_TABLE]) {
+        if has_error_code(&counted, &[SqlState::UNDEFINED_TABLE]) {
             self.provide_table().await?;
             counted = self.send(&self.counting(ended_lease)).await;
         }
         let counted = counted?;
-        let number = counted.value(0);
-        if let Some((number, clock)) = number.zip(counted.value(1)) {
-            sql::warn_if_ahead(number, clock);
+        let token = counted.value(0);
+        if let Some((token, clock)) = token.zip(counted.value(1)) {
+            sql::warn_if_ahead(token, clock);
         }
-        Ok(number)
+        Ok(token)
     }
 
     fn counting(&self, ended_lease: u64) -> String {
-        self.with_words(
+        self.fill_placeholders(
             &COUNT.replace("{ended_lease}", &ended_lease.to_string()),
             &self.name,
         )
@@ -378,11 +391,11 @@ impl Session {
 fn warnings(risks: &Row) -> Vec<String> {
     let mut warnings = Vec::new();
     if risks.get::<_, &str>("fsync") == "off" {
-        warnings.push(loses_numbers("PostgreSQL has fsync=off", "set fsync=on"));
+        warnings.push(token_loss_warning("PostgreSQL has fsync=off", "set fsync=on"));
     }
     if risks.get("is_unlogged") {
-        let cure = "run: ALTER TABLE fencegate_locks SET LOGGED";
-        warnings.push(loses_numbers("the table fencegate_locks is unlogged", cure));
+        let hint = "run: ALTER TABLE fencegate_locks SET LOGGED";
+        warnings.push(token_loss_warning("the table fencegate_locks is unlogged", hint));
     }
     let schemas: Vec<&str> = risks.get("schemas");
     if schemas.len() > 1 {
@@ -395,7 +408,7 @@ fn warnings(risks: &Row) -> Vec<String> {
     warnings
 }
 
-fn is<T>(result: &Result<T, Error>, codes: &[SqlState]) -> bool {
+fn has_error_code<T>(result: &Result<T, Error>, codes: &[SqlState]) -> bool {
     let code = result.as_ref().err().and_then(Error::code);
     code.is_some_and(|code| codes.contains(code))
 }
@@ -422,7 +435,7 @@ const RISKS: &str = "SELECT current_setting('fsync') AS fsync,
         WHERE name = 'default_transaction_read_only'
         AND source IN ('global', 'database', 'user', 'database user', 'client')) AS is_read_only_everywhere";
 
-const KEEP: &str =
+const RENEW: &str =
     "SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()
     AND granted AND objsubid = 1 AND (classid::bigint << 32 | objid::bigint) = $1)";
 const RELEASE: &str = "SELECT pg_advisory_unlock_all()";

@@ -1,19 +1,19 @@
 //! What the errors of a server mean: a refusal with its cure, or a state that passes.
 
-use crate::locks::Trouble;
-use crate::wire::resp::Value;
+use crate::locks::LockError;
+use crate::wire::resp::RespValue;
 
 /// Fails if the reply is an error.
-pub(super) fn check(address: &str, reply: &Value) -> Result<(), Trouble> {
+pub(super) fn check(address: &str, reply: &RespValue) -> Result<(), LockError> {
     reply
         .error()
         .map_or(Ok(()), |(code, text)| Err(meaning(address, code, text)))
 }
 
-pub(super) fn meaning(address: &str, code: &str, text: &str) -> Trouble {
+pub(super) fn meaning(address: &str, code: &str, text: &str) -> LockError {
     let text = short(text);
     let code = code_inside(code, text);
-    let refused = |cure: &str| Trouble::Refused(format!("{address}: Redis refuses ({code}): {cure}"));
+    let refused = |hint: &str| LockError::Refused(format!("{address}: Redis refuses ({code}): {hint}"));
     match code {
         "NOAUTH" => refused(
             "it needs a password; put it into REDISCLI_AUTH, or into the URL as USER:PASSWORD@ or :PASSWORD@",
@@ -30,7 +30,7 @@ pub(super) fn meaning(address: &str, code: &str, text: &str) -> Trouble {
         "ERR" if text.starts_with("unknown command") => refused(&format!(
             "{text}; the lock needs a server on which this command is not renamed or turned off"
         )),
-        _ => Trouble::Away(match STATES.iter().find(|(known, _)| *known == code) {
+        _ => LockError::Away(match STATES.iter().find(|(known, _)| *known == code) {
             Some((_, state)) => format!("{address}: Redis {state} ({code})"),
             None => format!("{address}: Redis answers {code} {text}"),
         }),
@@ -86,15 +86,15 @@ const STATES: [(&str, &str); 9] = [
 #[cfg(test)]
 mod tests {
     use super::meaning;
-    use crate::locks::Trouble;
+    use crate::locks::LockError;
 
     #[test]
     fn the_cause_of_an_error_in_a_script_is_found() {
         let wrapped =
             "Error running script (call to f_1): @user_script:9: @user_script: 9: -READONLY You can't";
-        assert!(matches!(meaning("h", "ERR", wrapped), Trouble::Away(said) if said.contains("replica")));
+        assert!(matches!(meaning("h", "ERR", wrapped), LockError::Away(said) if said.contains("replica")));
         let denied = "ACL failure in script: No permissions to access a key script: 1a, on @user_script:9.";
         let said = meaning("h", "ERR", denied);
-        assert!(matches!(said, Trouble::Refused(said) if said.contains("access a key; with ACL SETUSER")));
+        assert!(matches!(said, LockError::Refused(said) if said.contains("access a key; with ACL SETUSER")));
     }
 }

@@ -6,59 +6,59 @@ use std::time::Duration;
 use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::link::STEP_TIMEOUT;
+use super::connection::STEP_TIMEOUT;
 
 /// The answers, in the order in which they come.
-pub(super) struct Answers<T> {
-    coming: mpsc::UnboundedReceiver<T>,
+pub(super) struct FanOut<T> {
+    receiver: mpsc::UnboundedReceiver<T>,
     began: Instant,
     until: Option<Instant>,
 }
 
 /// What becomes of a question that still waits for its turn when nobody needs its answer any more.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Unneeded {
+pub(super) enum QueuedRequestPolicy {
     Dropped,
     Sent,
 }
 
 /// Each server gets one question at a time, in their order. A question that has begun always goes on, or a
 /// slow server would never get as far as a connection.
-pub(super) fn ask_each<S: Send + 'static, F: Future<Output: Send> + Send>(
+pub(super) fn fan_out<S: Send + 'static, F: Future<Output: Send> + Send>(
     servers: &[Arc<Mutex<S>>],
-    unneeded: Unneeded,
-    ask: impl FnOnce(OwnedMutexGuard<S>) -> F + Clone + Send + 'static,
-) -> Answers<F::Output>
+    policy: QueuedRequestPolicy,
+    request: impl FnOnce(OwnedMutexGuard<S>) -> F + Clone + Send + 'static,
+) -> FanOut<F::Output>
 where
     F::Output: 'static,
 {
-    let (answers, coming) = mpsc::unbounded_channel();
+    let (sender, coming) = mpsc::unbounded_channel();
     for server in servers {
-        let (server, answers, ask) = (Arc::clone(server), answers.clone(), ask.clone());
+        let (server, sender, request) = (Arc::clone(server), sender.clone(), request.clone());
         tokio::spawn(async move {
-            let turn = tokio::select! {
+            let guard = tokio::select! {
                 biased;
-                turn = timeout(STEP_TIMEOUT, server.lock_owned()) => turn.ok(),
-                () = answers.closed(), if unneeded == Unneeded::Dropped => None,
+                guard = timeout(STEP_TIMEOUT, server.lock_owned()) => guard.ok(),
+                () = sender.closed(), if policy == QueuedRequestPolicy::Dropped => None,
             };
-            if let Some(server) = turn {
-                let _nobody_waits = answers.send(ask(server).await);
+            if let Some(server) = guard {
+                let _nobody_waits = sender.send(request(server).await);
             }
         });
     }
-    Answers {
-        coming,
+    FanOut {
+        receiver: coming,
         began: Instant::now(),
         until: None,
     }
 }
 
-impl<T> Answers<T> {
+impl<T> FanOut<T> {
     /// `None` if no more answers come in time.
     pub(super) async fn next(&mut self) -> Option<T> {
         match self.until {
-            Some(until) => timeout_at(until, self.coming.recv()).await.ok()?,
-            None => self.coming.recv().await,
+            Some(until) => timeout_at(until, self.receiver.recv()).await.ok()?,
+            None => self.receiver.recv().await,
         }
     }
 

@@ -4,24 +4,24 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use super::link::{Command, command};
-use super::target::Layout;
+use super::connection::{CommandWords, command};
+use super::target::KeyLayout;
 use crate::locks::random_id;
-use crate::wire::resp::Value;
+use crate::wire::resp::RespValue;
 
 /// One client that wants a lock. While it holds the lock, the lock's key has the value `ID` + `NUMBER`.
 #[derive(Clone)]
-pub(super) struct Locker {
+pub(super) struct RedisLocker {
     pub(super) lock: String,
     pub(super) ttl: Duration,
     id: String,
-    layout: Layout,
+    layout: KeyLayout,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Script {
-    Take,
-    Keep(u64),
+pub(super) enum LockScript {
+    Acquire,
+    Renew(u64),
     /// Redlock: renews the lock, writes its number, and sets the key where it is missing.
     Spread(u64),
     Release,
@@ -29,23 +29,23 @@ pub(super) enum Script {
 
 /// What a script answers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Reply {
+pub(super) enum ScriptReply {
     /// The lock has this number.
     Yes(u64),
     /// The same, from a Redlock server that may have forgotten another's lock when it was restarted.
     Restarted(u64),
-    /// The key was missing, and [`Script::Spread`] has set it.
+    /// The key was missing, and [`LockScript::Spread`] has set it.
     Joined,
-    No(Owner),
+    No(OwnerHash),
 }
 
 /// A hash of another client's value. It is the default if the key is missing, or if the script can't read it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Owner(u64);
+pub(super) struct OwnerHash(u64);
 
-impl Locker {
-    pub(super) fn new(lock: &str, ttl: Duration, layout: Layout) -> Locker {
-        Locker {
+impl RedisLocker {
+    pub(super) fn new(lock: &str, ttl: Duration, layout: KeyLayout) -> RedisLocker {
+        RedisLocker {
             lock: lock.to_owned(),
             ttl,
             id: new_id(),
@@ -59,22 +59,22 @@ impl Locker {
     }
 
     /// Keep and Release name only one key, so they also work while the key's slot moves to another node.
-    pub(super) fn command(&self, script: Script, is_cluster: bool, is_redlock: bool) -> Command {
+    pub(super) fn command(&self, script: LockScript, is_cluster: bool, is_redlock: bool) -> CommandWords {
         let (text, counters, argument) = match script {
-            Script::Take => (TAKE, self.counters(is_cluster), u64::from(is_redlock)),
-            Script::Keep(number) => (KEEP, Vec::new(), number),
-            Script::Spread(number) => (SPREAD, self.counters(is_cluster), number),
-            Script::Release => (RELEASE, Vec::new(), 0),
+            LockScript::Acquire => (ACQUIRE, self.counters(is_cluster), u64::from(is_redlock)),
+            LockScript::Renew(token) => (RENEW, Vec::new(), token),
+            LockScript::Spread(token) => (SPREAD, self.counters(is_cluster), token),
+            LockScript::Release => (RELEASE, Vec::new(), 0),
         };
         let (layout, more) = match self.layout {
-            Layout::Plain => (PLAIN, Vec::new()),
-            Layout::Redisson => (
+            KeyLayout::Plain => (PLAIN, Vec::new()),
+            KeyLayout::Redisson => (
                 REDISSON,
                 vec![FIELD.into(), redisson_name("redisson_lock__channel", &self.lock)],
             ),
         };
         let keys = (1 + counters.len()).to_string();
-        let mut words = command(&["EVAL", &format!("{layout}{PRELUDE}{text}"), &keys, &self.lock]);
+        let mut words = command(&["EVAL", &format!("{layout}{OWNER_CHECK}{text}"), &keys, &self.lock]);
         words.extend(counters);
         let ttl_ms = self.ttl.as_millis().to_string();
         words.extend([self.id.clone(), ttl_ms, argument.to_string()]);
@@ -85,34 +85,36 @@ impl Locker {
     /// The keys with the last number. If `RFencedLock` counted by itself, its tokens would all be stale after
     /// the first of ours. In a cluster it can't use a name whose counter lies in another slot.
     fn counters(&self, is_cluster: bool) -> Vec<String> {
-        let mut counters = vec![number_key(&self.lock, is_cluster)];
+        let mut counters = vec![token_key(&self.lock, is_cluster)];
         let of_redisson = redisson_name("redisson_lock_token", &self.lock);
-        if self.layout == Layout::Redisson && (!is_cluster || slot(&of_redisson) == slot(&self.lock)) {
+        if self.layout == KeyLayout::Redisson && (!is_cluster || slot(&of_redisson) == slot(&self.lock)) {
             counters.push(of_redisson);
         }
         counters
     }
 }
 
-impl Reply {
-    pub(super) fn read(answer: &Value) -> Option<Reply> {
-        let word = |at: usize| answer.list().get(at)?.as_str();
-        let number = || word(1)?.parse().ok();
+impl ScriptReply {
+    pub(super) fn read(reply: &RespValue) -> Option<ScriptReply> {
+        let word = |at: usize| reply.list().get(at)?.as_str();
+        let token = || word(1)?.parse().ok();
         match word(0)? {
-            "yes" => number().map(Reply::Yes),
-            "forgetful" => number().map(Reply::Restarted),
-            "joined" => Some(Reply::Joined),
-            "no" => Some(Reply::No(Owner::of(answer.list().get(1)))),
+            "yes" => token().map(ScriptReply::Yes),
+            "forgetful" => token().map(ScriptReply::Restarted),
+            "joined" => Some(ScriptReply::Joined),
+            "no" => Some(ScriptReply::No(OwnerHash::of(reply.list().get(1)))),
             _ => None,
         }
     }
 }
 
-impl Owner {
-    fn of(value: Option<&Value>) -> Owner {
+impl OwnerHash {
+    fn of(value: Option<&RespValue>) -> OwnerHash {
         match value {
-            Some(Value::Text(value)) => Owner(BuildHasherDefault::<DefaultHasher>::new().hash_one(value)),
-            _ => Owner::default(),
+            Some(RespValue::Text(value)) => {
+                OwnerHash(BuildHasherDefault::<DefaultHasher>::new().hash_one(value))
+            }
+            _ => OwnerHash::default(),
         }
     }
 }
@@ -129,15 +131,15 @@ fn new_id() -> String {
     format!("{VALUE_PREFIX}{}:", random_id())
 }
 
-/// The number in the value of a lock's key, if a [`Locker`] has written it.
-pub(super) fn number_in(value: &[u8]) -> Option<u64> {
+/// The number in the value of a lock's key, if a [`RedisLocker`] has written it.
+pub(super) fn token_in(value: &[u8]) -> Option<u64> {
     let after_mark = str::from_utf8(value).ok()?.strip_prefix(VALUE_PREFIX)?;
     after_mark.split_once(':')?.1.parse().ok()
 }
 
 /// The key of the highest number so far. Its braces put it into the lock's slot of a cluster, unless the
 /// lock's name has a closing brace itself.
-pub(super) fn number_key(lock: &str, is_cluster: bool) -> String {
+pub(super) fn token_key(lock: &str, is_cluster: bool) -> String {
     let usual = format!("{{{lock}}}:fencing-token");
     if !is_cluster || slot(&usual) == slot(lock) {
         return usual;
@@ -198,7 +200,7 @@ local function wake()
 end";
 
 /// All scripts go on so. A key of another type is another holder's lock.
-const PRELUDE: &str = "
+const OWNER_CHECK: &str = "
 if type(value) == 'table' then
     if string.find(value.err, 'WRONGTYPE') then return {'no'} end
     return value
@@ -207,7 +209,7 @@ if value and string.sub(value, 1, #ARGV[1]) ~= ARGV[1] then return {'no', string
 
 /// A second call gives the same number, since the first answer may have been lost. `PEXPIRE` also shows
 /// before the job begins that this user may renew. Lua counts exactly up to 2^53.
-const TAKE: &str = "
+const ACQUIRE: &str = "
 local answer = 'yes'
 if ARGV[3] == '1' then
     local uptime = tonumber(string.match(redis.call('INFO', 'server'), 'uptime_in_seconds:(%d+)'))
@@ -229,7 +231,7 @@ end
 redis.call('PEXPIRE', KEYS[1], ARGV[2])
 return {answer, string.sub(value, #ARGV[1] + 1)}";
 
-const KEEP: &str = "
+const RENEW: &str = "
 if value ~= ARGV[1] .. ARGV[3] then return {'no'} end
 redis.call('PEXPIRE', KEYS[1], ARGV[2])
 return {'yes', ARGV[3]}";
@@ -251,7 +253,7 @@ return {'no'}";
 
 #[cfg(test)]
 mod tests {
-    use super::{SLOTS, TAGS, number_key, slot};
+    use super::{SLOTS, TAGS, slot, token_key};
 
     #[test]
     fn slots_are_those_of_redis() {
@@ -261,12 +263,12 @@ mod tests {
     }
 
     #[test]
-    fn each_lock_has_a_number_key_of_its_own_in_its_slot() {
+    fn each_lock_has_a_token_key_of_its_own_in_its_slot() {
         let locks = ["a", "{a}", "{a}b", "a{b", "a}b", "{}a", "}{", "{{a}}"];
-        let mut keys = locks.map(|lock| number_key(lock, true)).to_vec();
+        let mut keys = locks.map(|lock| token_key(lock, true)).to_vec();
         for (lock, key) in locks.iter().zip(&keys) {
             assert_eq!(slot(lock), slot(key), "{lock}");
-            assert_eq!(number_key(lock, false), format!("{{{lock}}}:fencing-token"));
+            assert_eq!(token_key(lock, false), format!("{{{lock}}}:fencing-token"));
         }
         keys.sort();
         keys.dedup();

@@ -5,10 +5,10 @@
 //! microseconds if that is larger. So a server that lost the last numbers in a failover doesn't go back, as
 //! far as the servers' clocks agree.
 
+mod connection;
 mod errors;
 mod fan_out;
 mod keys;
-mod link;
 mod monitors;
 mod node;
 mod observer;
@@ -25,22 +25,22 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use self::keys::{Locker, Reply, Script};
+use self::keys::{LockScript, RedisLocker, ScriptReply};
 use self::observer::RedisObserver;
-use self::primary::Primary;
+use self::primary::PrimaryRouter;
 use self::redlock::Redlock;
-use self::settings::Risks;
+use self::settings::RiskScope;
 pub(crate) use self::target::sentinel_service;
-use self::target::{Kind, Target};
+use self::target::{LockTopology, RedisTarget};
 pub(super) use self::url_error::RedisUrlError;
-use super::naming::Naming;
-use super::obstacle::{Obstacle, Progress};
+use super::naming::NamingRule;
 use super::runs::StoredRuns;
-use super::{Holder, LockClient, Number, RunsError, Service, Taken, Trouble};
+use super::wait_reason::{AcquireProgress, WaitReason};
+use super::{Grant, LockClient, LockError, LockHolder, LockToken, RunsError, ServiceDescriptor};
 use crate::base::{Moment, TokenFormat};
-use crate::endpoint::lock_url::{Form, LockUrl};
+use crate::endpoint::lock_url::{LockUrl, LockUrlForm};
 
-pub(super) const SERVICE: Service = Service {
+pub(super) const SERVICE: ServiceDescriptor = ServiceDescriptor {
     schemes: &[
         "redis",
         "rediss",
@@ -53,10 +53,10 @@ pub(super) const SERVICE: Service = Service {
         "valkeys",
     ],
     port: 6379,
-    form: Form::Name,
-    naming: Naming::Exact,
+    form: LockUrlForm::Name,
+    naming: NamingRule::Exact,
     example: "redis://HOST:PORT/NAME",
-    password: "REDISCLI_AUTH",
+    password_hint: "REDISCLI_AUTH",
     open: |url, ttl, _| Ok(Box::new(RedisLock::new(url, ttl)?)),
     open_lease: None,
     observe: |url| Ok(Box::new(RedisObserver::new(url)?)),
@@ -78,40 +78,40 @@ pub(crate) fn redis_database(text: &str, name: Option<&str>) -> Option<RedisData
         .ok()
         .filter(|service| service.schemes == SERVICE.schemes)?;
     let url = LockUrl::of_lock(text, name, (service.port, service.form), &mut Vec::new()).ok()?;
-    let target = Target::read(&url, HEDGE_DELAY_MIN).ok()?;
+    let target = RedisTarget::read(&url, HEDGE_DELAY_MIN).ok()?;
     Some(RedisDatabase {
         hosts: target.hosts,
-        number: target.access.database,
+        number: target.config.database,
     })
 }
 
 struct RedisLock {
-    servers: Servers,
-    locker: Locker,
+    servers: LockServers,
+    locker: RedisLocker,
     /// 0 until the lock is taken.
-    number: u64,
+    token: u64,
 }
 
 /// The end of one try.
-enum Outcome {
+enum RedisAttempt {
     /// The number, and the start of the lease.
-    Taken(u64, Moment),
+    Acquired(u64, Moment),
     Busy,
     /// Clients have split Redlock's votes, or the servers that didn't answer would have decided.
     NoMajority,
 }
 
 /// Where the locks of a URL live.
-enum Servers {
-    One(Box<Primary>),
-    Most(Redlock),
+enum LockServers {
+    Primary(Box<PrimaryRouter>),
+    Redlock(Redlock),
 }
 
-impl Servers {
-    fn new(target: &Target) -> Servers {
-        match target.kind {
-            Kind::Redlock => Servers::Most(Redlock::new(target)),
-            _ => Servers::One(Box::new(Primary::new(target, &target.hosts))),
+impl LockServers {
+    fn new(target: &RedisTarget) -> LockServers {
+        match target.topology {
+            LockTopology::Redlock => LockServers::Redlock(Redlock::new(target)),
+            _ => LockServers::Primary(Box::new(PrimaryRouter::new(target, &target.hosts))),
         }
     }
 }
@@ -123,91 +123,100 @@ fn hedge_delay(ttl: Duration) -> Duration {
 
 impl RedisLock {
     fn new(url: &LockUrl, ttl: Duration) -> Result<RedisLock, RedisUrlError> {
-        let target = Target::read(url, hedge_delay(ttl))?;
+        let target = RedisTarget::read(url, hedge_delay(ttl))?;
         Ok(RedisLock {
-            servers: Servers::new(&target),
-            locker: Locker::new(&url.name, ttl, target.layout),
-            number: 0,
+            servers: LockServers::new(&target),
+            locker: RedisLocker::new(&url.name, ttl, target.layout),
+            token: 0,
         })
     }
 
-    async fn try_it(&mut self) -> Result<Outcome, Trouble> {
+    async fn try_acquire(&mut self) -> Result<RedisAttempt, LockError> {
         match &mut self.servers {
-            Servers::Most(redlock) => redlock.take(&mut self.locker).await,
-            Servers::One(primary) => Ok(match primary.run(Script::Take, &self.locker).await? {
-                (Reply::Yes(number) | Reply::Restarted(number), sent_at) => Outcome::Taken(number, sent_at),
-                (Reply::No(_) | Reply::Joined, _) => Outcome::Busy,
-            }),
+            LockServers::Redlock(redlock) => redlock.acquire(&mut self.locker).await,
+            LockServers::Primary(primary) => {
+                Ok(match primary.run(LockScript::Acquire, &self.locker).await? {
+                    (ScriptReply::Yes(token) | ScriptReply::Restarted(token), sent_at) => {
+                        RedisAttempt::Acquired(token, sent_at)
+                    }
+                    (ScriptReply::No(_) | ScriptReply::Joined, _) => RedisAttempt::Busy,
+                })
+            }
         }
     }
 
-    fn warn_of(&self, risks: Risks) {
-        if let Servers::One(primary) = &self.servers {
+    fn warn_of(&self, risks: RiskScope) {
+        if let LockServers::Primary(primary) = &self.servers {
             primary.warn_of(risks);
         }
     }
 }
 
 impl LockClient for RedisLock {
-    async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble> {
+    async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         loop {
-            let taken = self.try_it().await;
+            let attempt = self.try_acquire().await;
             // Cron mails each line of a job that it starts with `--try`, and Redis forgets by default. So
             // such a job hears of restarts only if it lasts until its first renewal.
-            self.warn_of(if wait { Risks::All } else { Risks::WhileUp });
-            match taken? {
-                Outcome::Taken(number, sent_at) => {
-                    self.number = number;
-                    return Ok(Some(Taken::of(number, sent_at)));
+            self.warn_of(if wait { RiskScope::All } else { RiskScope::WhileUp });
+            match attempt? {
+                RedisAttempt::Acquired(token, sent_at) => {
+                    self.token = token;
+                    return Ok(Some(Grant::of(token, sent_at)));
                 }
-                Outcome::Busy if !wait => return Ok(None),
-                Outcome::Busy => progress.note(Obstacle::Holder),
-                Outcome::NoMajority => progress.note(Obstacle::NoMajority),
+                RedisAttempt::Busy if !wait => return Ok(None),
+                RedisAttempt::Busy => progress.record(WaitReason::Holder),
+                RedisAttempt::NoMajority => progress.record(WaitReason::NoMajority),
             }
             // Clients that all pause for the same time would get in each other's way again and again.
             let random = RandomState::new().hash_one(0) % 100;
             sleep(PAUSE + Duration::from_millis(random)).await;
             // After the pause, because the caller may try again.
             if !wait {
-                return Err(progress.trouble());
+                return Err(progress.to_error());
             }
         }
     }
 
-    async fn keep(&mut self) -> Result<Moment, Trouble> {
-        self.warn_of(Risks::All);
+    async fn renew(&mut self) -> Result<Moment, LockError> {
+        self.warn_of(RiskScope::All);
         let renewed = match &mut self.servers {
-            Servers::Most(redlock) => redlock.keep(&self.locker, self.number).await?,
-            Servers::One(primary) => match primary.run(Script::Keep(self.number), &self.locker).await? {
-                (Reply::Yes(_), sent_at) => Some(sent_at),
-                _ => None,
-            },
+            LockServers::Redlock(redlock) => redlock.renew(&self.locker, self.token).await?,
+            LockServers::Primary(primary) => {
+                match primary.run(LockScript::Renew(self.token), &self.locker).await? {
+                    (ScriptReply::Yes(_), sent_at) => Some(sent_at),
+                    _ => None,
+                }
+            }
         };
-        renewed.ok_or_else(|| Trouble::Lost("the lock's key has run out, or another holder has it".into()))
+        renewed.ok_or_else(|| LockError::Lost("the lock's key has run out, or another holder has it".into()))
     }
 
-    async fn release(&mut self) -> Result<(), Trouble> {
+    async fn release(&mut self) -> Result<(), LockError> {
         match &mut self.servers {
-            Servers::Most(redlock) => redlock.release(&self.locker).await?,
-            Servers::One(primary) => primary.run(Script::Release, &self.locker).await.map(drop)?,
+            LockServers::Redlock(redlock) => redlock.release(&self.locker).await?,
+            LockServers::Primary(primary) => {
+                primary.run(LockScript::Release, &self.locker).await.map(drop)?
+            }
         }
         self.locker.change_id();
         Ok(())
     }
 
-    async fn holder(&mut self) -> Result<Option<Number>, Trouble> {
-        let seen = observer::look(&mut self.servers, std::slice::from_ref(&self.locker.lock)).await?;
-        Ok(seen.into_iter().flatten().find_map(|seen| seen.proven_number()))
+    async fn holder(&mut self) -> Result<Option<LockToken>, LockError> {
+        let keys = observer::read_keys(&mut self.servers, std::slice::from_ref(&self.locker.lock)).await?;
+        Ok(keys.into_iter().flatten().find_map(|keys| keys.proven_token()))
     }
 
-    async fn describe_holder(&mut self) -> Result<Option<Holder>, Trouble> {
-        let mut seen = observer::look(&mut self.servers, std::slice::from_ref(&self.locker.lock)).await?;
-        let seen = seen.pop().flatten();
-        let seen =
-            seen.ok_or_else(|| Trouble::Away("the servers don't agree on the lock's holder".into()))?;
-        Ok(seen.is_locked().then(|| Holder {
-            token: seen.proven_number(),
-            ..Holder::default()
+    async fn describe_holder(&mut self) -> Result<Option<LockHolder>, LockError> {
+        let mut keys =
+            observer::read_keys(&mut self.servers, std::slice::from_ref(&self.locker.lock)).await?;
+        let keys = keys.pop().flatten();
+        let keys =
+            keys.ok_or_else(|| LockError::Away("the servers don't agree on the lock's holder".into()))?;
+        Ok(keys.is_locked().then(|| LockHolder {
+            token: keys.proven_token(),
+            ..LockHolder::default()
         }))
     }
 

@@ -11,37 +11,37 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 
+use super::connection::{RedisInfo, command, text};
 use super::errors::check;
-use super::fan_out::{Unneeded, ask_each};
-use super::keys::{FIELD, number_in, number_key, slot};
-use super::link::{Info, command, text};
-use super::primary::{Outcome, Primary, Question};
+use super::fan_out::{QueuedRequestPolicy, fan_out};
+use super::keys::{FIELD, slot, token_in, token_key};
+use super::primary::{PrimaryRouter, SlotRequest, SlotResponse};
 use super::redlock::Redlock;
-use super::settings::Risks;
-use super::target::Target;
+use super::settings::RiskScope;
+use super::target::RedisTarget;
 use super::url_error::RedisUrlError;
-use super::{Servers, hedge_delay};
+use super::{LockServers, hedge_delay};
 use crate::clients::warnings::warn;
 use crate::endpoint::lock_url::LockUrl;
-use crate::locks::observer::{LockState, Observer, replica};
-use crate::locks::{Doing, Number, OBSERVER_TTL, Trouble};
-use crate::wire::resp::Value;
+use crate::locks::observer::{LockObserver, LockState, replica_error};
+use crate::locks::{BoxFuture, LockError, LockToken, OBSERVER_TTL};
+use crate::wire::resp::RespValue;
 
 pub(super) struct RedisObserver {
-    servers: Servers,
+    servers: LockServers,
     /// Tells the locks of this service from those of others.
     service: u64,
 }
 
 /// The two keys of a lock, as a server has them.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Seen {
-    key: Key,
+pub(super) struct LockKeysSnapshot {
+    key: LockKeyValue,
     last: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Key {
+enum LockKeyValue {
     Missing,
     /// A string, or our field of a hash.
     Text(Vec<u8>),
@@ -52,37 +52,39 @@ enum Key {
 impl RedisObserver {
     pub(super) fn new(url: &LockUrl) -> Result<RedisObserver, RedisUrlError> {
         Ok(RedisObserver {
-            servers: Servers::new(&Target::read(url, hedge_delay(OBSERVER_TTL))?),
+            servers: LockServers::new(&RedisTarget::read(url, hedge_delay(OBSERVER_TTL))?),
             service: HASHER.hash_one((&url.hosts, &url.database, &url.options)),
         })
     }
 
-    fn state(&self, lock: &str, seen: &Seen) -> LockState {
-        let proven = seen.proven_number();
-        let is_first = |number, value| is_first_with(HASHER.hash_one((self.service, lock)), number, value);
-        match (&seen.key, seen.last) {
-            (Key::Missing, None) => LockState::Free(None),
-            (Key::Missing, Some(last)) => {
+    fn state(&self, lock: &str, snapshot: &LockKeysSnapshot) -> LockState {
+        let proven = snapshot.proven_token();
+        let is_first = |token, value| is_first_with(HASHER.hash_one((self.service, lock)), token, value);
+        match (&snapshot.key, snapshot.last) {
+            (LockKeyValue::Missing, None) => LockState::Free(None),
+            (LockKeyValue::Missing, Some(last)) => {
                 is_first(last, None);
-                LockState::Free(Some(Number::of(last)))
+                LockState::Free(Some(LockToken::of(last)))
             }
-            (Key::Text(value), Some(last)) if !is_of_redis_py(value) && is_first(last, Some(value)) => {
-                LockState::Held(proven.unwrap_or(Number::of(last)))
+            (LockKeyValue::Text(value), Some(last))
+                if !is_of_redis_py(value) && is_first(last, Some(value)) =>
+            {
+                LockState::Held(proven.unwrap_or(LockToken::of(last)))
             }
             _ => proven.map_or(LockState::Unclear, LockState::Held),
         }
     }
 }
 
-impl Observer for RedisObserver {
-    fn read<'a>(&'a mut self, locks: &'a [String]) -> Doing<'a, Vec<LockState>> {
+impl LockObserver for RedisObserver {
+    fn read<'a>(&'a mut self, locks: &'a [String]) -> BoxFuture<'a, Vec<LockState>> {
         Box::pin(async move {
-            let all = look(&mut self.servers, locks).await?;
-            if let Servers::One(primary) = &self.servers {
-                primary.warn_of(Risks::All);
+            let all = read_keys(&mut self.servers, locks).await?;
+            if let LockServers::Primary(primary) = &self.servers {
+                primary.warn_of(RiskScope::All);
             }
-            let state = |(lock, seen): (&String, Option<Seen>)| {
-                seen.map_or(LockState::Unclear, |seen| self.state(lock, &seen))
+            let state = |(lock, snapshot): (&String, Option<LockKeysSnapshot>)| {
+                snapshot.map_or(LockState::Unclear, |snapshot| self.state(lock, &snapshot))
             };
             Ok(locks.iter().zip(all).map(state).collect())
         })
@@ -93,35 +95,43 @@ impl Observer for RedisObserver {
     }
 }
 
-impl Seen {
+impl LockKeysSnapshot {
     pub(super) fn is_locked(&self) -> bool {
-        self.key != Key::Missing
+        self.key != LockKeyValue::Missing
     }
 
     /// The holder's number, if it stands in the lock's key itself.
-    pub(super) fn proven_number(&self) -> Option<Number> {
+    pub(super) fn proven_token(&self) -> Option<LockToken> {
         match &self.key {
-            Key::Text(value) => number_in(value).map(Number::of),
-            Key::Missing | Key::OtherType => None,
+            LockKeyValue::Text(value) => token_in(value).map(LockToken::of),
+            LockKeyValue::Missing | LockKeyValue::OtherType => None,
         }
     }
 }
 
 /// The keys of each lock. `None` where the servers don't agree, or where one node of a cluster is in trouble.
-pub(super) async fn look(servers: &mut Servers, locks: &[String]) -> Result<Vec<Option<Seen>>, Trouble> {
+pub(super) async fn read_keys(
+    servers: &mut LockServers,
+    locks: &[String],
+) -> Result<Vec<Option<LockKeysSnapshot>>, LockError> {
     match servers {
-        Servers::One(primary) => look_at_one(primary, locks).await,
-        Servers::Most(redlock) => look_at_most(redlock, locks).await,
+        LockServers::Primary(primary) => read_on_primary(primary, locks).await,
+        LockServers::Redlock(redlock) => read_on_majority(redlock, locks).await,
     }
 }
 
-async fn look_at_one(primary: &mut Primary, locks: &[String]) -> Result<Vec<Option<Seen>>, Trouble> {
+async fn read_on_primary(
+    primary: &mut PrimaryRouter,
+    locks: &[String],
+) -> Result<Vec<Option<LockKeysSnapshot>>, LockError> {
     for _ in 0..3 {
-        let mut outcomes = primary.ask(&questions(locks, primary.needs_one_slot)).await;
+        let mut outcomes = primary
+            .request(&requests_for(locks, primary.needs_one_slot))
+            .await;
         if outcomes
             .iter()
             .flatten()
-            .any(|(_, answer)| primary.learns_of_slots(&answer.replies[0]))
+            .any(|(_, response)| primary.learns_of_slots(&response.replies[0]))
         {
             continue;
         }
@@ -131,33 +141,33 @@ async fn look_at_one(primary: &mut Primary, locks: &[String]) -> Result<Vec<Opti
         if !is_cluster && !is_from_primary(primary, role).await? {
             continue;
         }
-        let all: Vec<_> = outcomes.into_iter().map(seen).collect();
-        let is_refused = |seen: &&Result<_, _>| matches!(seen, Err(Trouble::Refused(_)));
-        let trouble = all
+        let all: Vec<_> = outcomes.into_iter().map(parse_snapshot).collect();
+        let is_refused = |snapshot: &&Result<_, _>| matches!(snapshot, Err(LockError::Refused(_)));
+        let error = all
             .iter()
             .find(is_refused)
             .or(all.first().filter(|_| all.iter().all(Result::is_err)));
-        if let Some(Err(trouble)) = trouble {
-            return Err(trouble.clone());
+        if let Some(Err(error)) = error {
+            return Err(error.clone());
         }
         let mut all: Vec<_> = all.into_iter().map(Result::ok).collect();
         read_hashes(primary, locks, &mut all).await;
         return Ok(all);
     }
-    Err(Trouble::Away("the primary changes again and again".into()))
+    Err(LockError::Away("the primary changes again and again".into()))
 }
 
 /// The first question is for the server's role. `MGET` reads both keys of a lock at one moment, but takes a
 /// key of another type for a missing one.
-fn questions(locks: &[String], needs_one_slot: bool) -> Vec<Question> {
-    let role = Question {
+fn requests_for(locks: &[String], needs_one_slot: bool) -> Vec<SlotRequest> {
+    let role = SlotRequest {
         slot: locks.first().map_or(0, |lock| slot(lock)),
         commands: vec![command(&["INFO", "replication"])],
     };
-    let keys = locks.iter().map(|lock| Question {
+    let keys = locks.iter().map(|lock| SlotRequest {
         slot: slot(lock),
         commands: vec![
-            command(&["MGET", lock, &number_key(lock, needs_one_slot)]),
+            command(&["MGET", lock, &token_key(lock, needs_one_slot)]),
             command(&["EXISTS", lock]),
         ],
     });
@@ -166,18 +176,22 @@ fn questions(locks: &[String], needs_one_slot: bool) -> Vec<Question> {
 
 /// Finds the holders with `redisson=true`. It asks only about keys that are no strings, so other locks need
 /// neither this round trip nor the right to it. Without an answer the lock stays unclear.
-async fn read_hashes(primary: &mut Primary, locks: &[String], all: &mut [Option<Seen>]) {
-    let hashes = locks.iter().zip(all).filter_map(|(lock, seen)| {
-        let seen = seen.as_mut().filter(|seen| seen.key == Key::OtherType)?;
+async fn read_hashes(primary: &mut PrimaryRouter, locks: &[String], all: &mut [Option<LockKeysSnapshot>]) {
+    let hashes = locks.iter().zip(all).filter_map(|(lock, snapshot)| {
+        let snapshot = snapshot
+            .as_mut()
+            .filter(|snapshot| snapshot.key == LockKeyValue::OtherType)?;
         let slot = slot(lock);
         let commands = vec![command(&["HGET", lock, FIELD])];
-        Some((Question { slot, commands }, seen))
+        Some((SlotRequest { slot, commands }, snapshot))
     });
-    let (questions, hashes): (Vec<_>, Vec<_>) = hashes.unzip();
-    for (outcome, seen) in primary.ask(&questions).await.into_iter().zip(hashes) {
-        let Ok((node, answer)) = outcome else { continue };
-        match &answer.replies[0] {
-            Value::Text(value) if number_in(value).is_some() => seen.key = Key::Text(value.clone()),
+    let (requests, hashes): (Vec<_>, Vec<_>) = hashes.unzip();
+    for (outcome, snapshot) in primary.request(&requests).await.into_iter().zip(hashes) {
+        let Ok((node, response)) = outcome else { continue };
+        match &response.replies[0] {
+            RespValue::Text(value) if token_in(value).is_some() => {
+                snapshot.key = LockKeyValue::Text(value.clone())
+            }
             reply if reply.has_code("NOPERM") => warn(&format!("Redis at {} {NEEDS_HGET}", node.address)),
             _ => {}
         }
@@ -185,64 +199,67 @@ async fn read_hashes(primary: &mut Primary, locks: &[String], all: &mut [Option<
 }
 
 /// False if the sentinels name another primary.
-async fn is_from_primary(primary: &mut Primary, role: Outcome) -> Result<bool, Trouble> {
-    let (node, answer) = role?;
-    check(&node.address, &answer.replies[0])?;
-    let facts = Info::of(&answer.replies[0]);
-    let is_replica = facts.is("role", "slave");
-    primary.note_replicas(&facts);
+async fn is_from_primary(primary: &mut PrimaryRouter, role: SlotResponse) -> Result<bool, LockError> {
+    let (node, response) = role?;
+    check(&node.address, &response.replies[0])?;
+    let info = RedisInfo::of(&response.replies[0]);
+    let is_replica = info.is("role", "slave");
+    primary.record_replicas(&info);
     if is_replica && !primary.is_replaced(&node, 0).await {
-        return Err(replica());
+        return Err(replica_error());
     }
     Ok(!is_replica && primary.is_still_primary(&node, 0).await?)
 }
 
-fn seen(outcome: Outcome) -> Result<Seen, Trouble> {
-    let (node, answer) = outcome?;
-    let values = &answer.replies[0];
-    let exists = &answer.replies[1];
+fn parse_snapshot(outcome: SlotResponse) -> Result<LockKeysSnapshot, LockError> {
+    let (node, response) = outcome?;
+    let values = &response.replies[0];
+    let exists = &response.replies[1];
     check(&node.address, values)?;
     match exists.has_code("NOPERM") {
         true => warn(&format!("Redis at {} {NEEDS_EXISTS}", node.address)),
         false => check(&node.address, exists)?,
     }
     let [value, last] = values.list() else {
-        return Err(Trouble::Away(format!(
+        return Err(LockError::Away(format!(
             "{}: the answer to MGET makes no sense",
             node.address
         )));
     };
     let key = match value {
-        Value::Text(value) => Key::Text(value.clone()),
-        _ if *exists == Value::Integer(1) => Key::OtherType,
-        _ => Key::Missing,
+        RespValue::Text(value) => LockKeyValue::Text(value.clone()),
+        _ if *exists == RespValue::Integer(1) => LockKeyValue::OtherType,
+        _ => LockKeyValue::Missing,
     };
     let last = text(last).and_then(|last| last.parse().ok());
-    Ok(Seen { key, last })
+    Ok(LockKeysSnapshot { key, last })
 }
 
-async fn look_at_most(redlock: &Redlock, locks: &[String]) -> Result<Vec<Option<Seen>>, Trouble> {
+async fn read_on_majority(
+    redlock: &Redlock,
+    locks: &[String],
+) -> Result<Vec<Option<LockKeysSnapshot>>, LockError> {
     let asked: Arc<[String]> = locks.into();
-    let mut answers = ask_each(
+    let mut pending = fan_out(
         &redlock.servers,
-        Unneeded::Dropped,
-        move |mut server| async move { look_at_one(&mut server, &asked).await },
+        QueuedRequestPolicy::Dropped,
+        move |mut server| async move { read_on_primary(&mut server, &asked).await },
     );
     let mut all = Vec::new();
-    let mut troubles = Vec::new();
-    while let Some(answer) = answers.next().await {
-        match answer {
-            Ok(seen) => all.push(seen),
-            Err(trouble) => troubles.push(trouble),
+    let mut errors = Vec::new();
+    while let Some(response) = pending.next().await {
+        match response {
+            Ok(snapshot) => all.push(snapshot),
+            Err(error) => errors.push(error),
         }
         if all.len() >= redlock.majority() {
-            answers.limit_wait(redlock.hedge_delay / 2);
+            pending.limit_wait(redlock.hedge_delay / 2);
         }
     }
     if all.len() < redlock.majority() {
-        return Err(redlock.why_too_few(troubles));
+        return Err(redlock.no_majority_error(errors));
     }
-    let of_lock = |at: usize| all.iter().filter_map(|seen| seen[at].clone()).collect();
+    let of_lock = |at: usize| all.iter().filter_map(|snapshot| snapshot[at].clone()).collect();
     Ok((0..locks.len())
         .map(|at| agreed(of_lock(at), redlock.majority()))
         .collect())
@@ -250,9 +267,9 @@ async fn look_at_most(redlock: &Redlock, locks: &[String]) -> Result<Vec<Option<
 
 /// The key on which most servers agree, with the highest number that most servers have reached. A holder
 /// writes its number to most servers, and only a server that answered too late to count can have a higher one.
-fn agreed(mut seen: Vec<Seen>, majority: usize) -> Option<Seen> {
-    seen.sort_unstable();
-    let most = seen
+fn agreed(mut snapshot: Vec<LockKeysSnapshot>, majority: usize) -> Option<LockKeysSnapshot> {
+    snapshot.sort_unstable();
+    let most = snapshot
         .chunk_by(|a, b| a.key == b.key)
         .find(|same| same.len() >= majority)?;
     Some(most[most.len() - majority].clone())
@@ -299,15 +316,15 @@ const NEEDS_HGET: &str = "refuses HGET, so the token of a holder with redisson=t
 
 #[cfg(test)]
 mod tests {
-    use super::{Key, Seen, agreed};
+    use super::{LockKeyValue, LockKeysSnapshot, agreed};
 
-    fn seen(is_held: bool, last: u64) -> Seen {
+    fn parse_snapshot(is_held: bool, last: u64) -> LockKeysSnapshot {
         let key = if is_held {
-            Key::Text(b"a".into())
+            LockKeyValue::Text(b"a".into())
         } else {
-            Key::Missing
+            LockKeyValue::Missing
         };
-        Seen {
+        LockKeysSnapshot {
             key,
             last: Some(last),
         }
@@ -315,14 +332,25 @@ mod tests {
 
     #[test]
     fn a_server_that_answered_late_does_not_change_the_holders_number() {
-        let all = vec![seen(true, 101), seen(true, 105), seen(true, 100)];
-        assert_eq!(agreed(all, 2), Some(seen(true, 101)));
+        let all = vec![
+            parse_snapshot(true, 101),
+            parse_snapshot(true, 105),
+            parse_snapshot(true, 100),
+        ];
+        assert_eq!(agreed(all, 2), Some(parse_snapshot(true, 101)));
     }
 
     #[test]
     fn a_lock_is_free_only_if_most_servers_say_so() {
-        assert_eq!(agreed(vec![seen(true, 7), seen(false, 7)], 2), None);
-        let all = vec![seen(true, 9), seen(false, 8), seen(false, 7)];
-        assert_eq!(agreed(all, 2), Some(seen(false, 7)));
+        assert_eq!(
+            agreed(vec![parse_snapshot(true, 7), parse_snapshot(false, 7)], 2),
+            None
+        );
+        let all = vec![
+            parse_snapshot(true, 9),
+            parse_snapshot(false, 8),
+            parse_snapshot(false, 7),
+        ];
+        assert_eq!(agreed(all, 2), Some(parse_snapshot(false, 7)));
     }
 }

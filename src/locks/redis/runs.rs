@@ -1,25 +1,25 @@
 //! Keeps the record of a lock's runs in a third key, in the lock's slot. Redlock keeps it on most of its servers.
 
-use super::Servers;
+use super::LockServers;
+use super::connection::{CommandWords, command, text};
 use super::errors::check;
-use super::fan_out::{Unneeded, ask_each};
-use super::keys::{number_key, slot};
-use super::link::{Command, command, text};
-use super::primary::{Primary, Question};
+use super::fan_out::{QueuedRequestPolicy, fan_out};
+use super::keys::{slot, token_key};
+use super::primary::{PrimaryRouter, SlotRequest};
 use crate::base::clock::wall_ms;
 use crate::locks::runs::StoredRuns;
-use crate::locks::{RunsError, Trouble};
-use crate::wire::resp::Value;
+use crate::locks::{LockError, RunsError};
+use crate::wire::resp::RespValue;
 
 #[derive(Clone)]
-enum Request {
+enum RunsRequest {
     Load,
     Save { token: u64, text: String },
 }
 
-pub(super) async fn load(servers: &mut Servers, lock: &str) -> Result<StoredRuns, RunsError> {
-    let answers = ask(servers, lock, Request::Load).await?;
-    let newest = answers
+pub(super) async fn load(servers: &mut LockServers, lock: &str) -> Result<StoredRuns, RunsError> {
+    let responses = send(servers, lock, RunsRequest::Load).await?;
+    let newest = responses
         .iter()
         .map(|replies| stored(replies))
         .max_by_key(|stored| {
@@ -30,30 +30,43 @@ pub(super) async fn load(servers: &mut Servers, lock: &str) -> Result<StoredRuns
 }
 
 /// Does nothing if a holder with a higher token has written.
-pub(super) async fn save(servers: &mut Servers, lock: &str, token: u64, text: &str) -> Result<(), RunsError> {
+pub(super) async fn save(
+    servers: &mut LockServers,
+    lock: &str,
+    token: u64,
+    text: &str,
+) -> Result<(), RunsError> {
     let text = text.to_owned();
-    ask(servers, lock, Request::Save { token, text }).await.map(drop)
+    send(servers, lock, RunsRequest::Save { token, text })
+        .await
+        .map(drop)
 }
 
 /// The replies of the primary, or of most servers.
-async fn ask(servers: &mut Servers, lock: &str, request: Request) -> Result<Vec<Vec<Value>>, RunsError> {
+async fn send(
+    servers: &mut LockServers,
+    lock: &str,
+    request: RunsRequest,
+) -> Result<Vec<Vec<RespValue>>, RunsError> {
     let redlock = match servers {
-        Servers::One(primary) => return Ok(vec![ask_one(primary, lock, &request).await?]),
-        Servers::Most(redlock) => redlock,
+        LockServers::Primary(primary) => return Ok(vec![send_to_primary(primary, lock, &request).await?]),
+        LockServers::Redlock(redlock) => redlock,
     };
     let lock = lock.to_owned();
-    let mut answers = ask_each(&redlock.servers, Unneeded::Sent, move |mut server| async move {
-        ask_one(&mut server, &lock, &request).await
-    });
+    let mut responses = fan_out(
+        &redlock.servers,
+        QueuedRequestPolicy::Sent,
+        move |mut server| async move { send_to_primary(&mut server, &lock, &request).await },
+    );
     let mut all = Vec::new();
-    let mut error = Trouble::Away("too few of Redlock's servers answer".into()).into();
-    while let Some(answer) = answers.next().await {
-        match answer {
+    let mut error = LockError::Away("too few of Redlock's servers answer".into()).into();
+    while let Some(response) = responses.next().await {
+        match response {
             Ok(replies) => all.push(replies),
             Err(last) => error = last,
         }
         if all.len() >= redlock.majority() {
-            answers.limit_wait(redlock.hedge_delay);
+            responses.limit_wait(redlock.hedge_delay);
         }
     }
     match all.len() >= redlock.majority() {
@@ -62,28 +75,32 @@ async fn ask(servers: &mut Servers, lock: &str, request: Request) -> Result<Vec<
     }
 }
 
-async fn ask_one(primary: &mut Primary, lock: &str, request: &Request) -> Result<Vec<Value>, RunsError> {
-    let key = format!("{}:runs", number_key(lock, primary.needs_one_slot));
-    let question = Question {
+async fn send_to_primary(
+    primary: &mut PrimaryRouter,
+    lock: &str,
+    request: &RunsRequest,
+) -> Result<Vec<RespValue>, RunsError> {
+    let key = format!("{}:runs", token_key(lock, primary.needs_one_slot));
+    let slot_request = SlotRequest {
         slot: slot(&key),
         commands: request.commands(&key),
     };
-    let (node, answer) = primary.ask(&[question]).await.remove(0)?;
-    match check(&node.address, &answer.replies[0]) {
-        Ok(()) => Ok(answer.replies),
-        Err(Trouble::Refused(_)) => Err(RunsError::Denied(format!(
+    let (node, response) = primary.request(&[slot_request]).await.remove(0)?;
+    match check(&node.address, &response.replies[0]) {
+        Ok(()) => Ok(response.replies),
+        Err(LockError::Refused(_)) => Err(RunsError::Denied(format!(
             "Redis at {} refuses the key {key:?}; with ACL SETUSER, give it to the job's user, and to users that only look",
             node.address
         ))),
-        Err(trouble) => Err(trouble.into()),
+        Err(error) => Err(error.into()),
     }
 }
 
-impl Request {
-    fn commands(&self, key: &str) -> Vec<Command> {
+impl RunsRequest {
+    fn commands(&self, key: &str) -> Vec<CommandWords> {
         match self {
-            Request::Load => vec![command(&["MGET", key]), command(&["TIME"])],
-            Request::Save { token, text } => {
+            RunsRequest::Load => vec![command(&["MGET", key]), command(&["TIME"])],
+            RunsRequest::Save { token, text } => {
                 vec![command(&["EVAL", SAVE, "1", key, &token.to_string(), text])]
             }
         }
@@ -91,7 +108,7 @@ impl Request {
 }
 
 /// The key's value is the writer's token, a space, and the record.
-fn stored(replies: &[Value]) -> StoredRuns {
+fn stored(replies: &[RespValue]) -> StoredRuns {
     let value = replies[0].list().first().and_then(text);
     let seconds = replies[1].list().first().and_then(text);
     let micros = replies[1].list().get(1).and_then(text);

@@ -4,36 +4,36 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::url_error::RedisUrlError;
-use crate::base::url::{Host, Parts, is_secret};
+use crate::base::url::{UrlHost, UrlParts, is_secret};
 use crate::clients::tls::ServiceTls;
 use crate::clients::warnings::warn;
-use crate::endpoint::lock_url::{Form, LockUrl, name_in};
-use crate::endpoint::options::{Options, flag};
+use crate::endpoint::lock_url::{LockUrl, LockUrlForm, name_in};
+use crate::endpoint::options::{UrlOptions, flag};
 use crate::locks::{named_file, variable};
-use crate::net::{ClientFiles, ClientTls, Like};
-use crate::wire::resp::Value;
+use crate::net::{CertRules, ClientTls, ClientTlsFiles};
+use crate::wire::resp::RespValue;
 
-pub(super) struct Target {
-    pub(super) kind: Kind,
+pub(super) struct RedisTarget {
+    pub(super) topology: LockTopology,
     pub(super) hosts: Vec<String>,
     /// For the servers that keep the locks.
-    pub(super) access: Arc<Access>,
-    pub(super) layout: Layout,
+    pub(super) config: Arc<RedisConnectConfig>,
+    pub(super) layout: KeyLayout,
 }
 
 /// What the hosts of a URL are.
-pub(super) enum Kind {
+pub(super) enum LockTopology {
     /// One server, which may turn out to be a node of a cluster.
     Single,
     Redlock,
     Cluster,
     /// Sentinels: the name by which they know the primary, and the way to them.
-    Sentinel(String, Arc<Access>),
+    Sentinel(String, Arc<RedisConnectConfig>),
 }
 
 /// The type of the lock's key. Holders with different layouts exclude each other.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Layout {
+pub(super) enum KeyLayout {
     /// A string. Redisson fails on it.
     Plain,
     /// A hash. Gates up to 0.6 can't read it, and libraries that use `GET` fail on it.
@@ -42,31 +42,31 @@ pub(super) enum Layout {
 
 /// How the client talks to a server.
 #[derive(Clone)]
-pub(super) struct Access {
-    pub(super) login: Option<Login>,
+pub(super) struct RedisConnectConfig {
+    pub(super) login: Option<RedisLockLogin>,
     /// The login for a server that asks for one although `login` is `None`.
-    fallback: Option<Login>,
+    fallback: Option<RedisLockLogin>,
     pub(super) database: u32,
-    pub(super) tls: Option<ClientFiles>,
+    pub(super) tls: Option<ClientTlsFiles>,
     pub(super) is_sentinel: bool,
     /// After so long a wait, the client tries another way as well.
     pub(super) hedge_delay: Duration,
 }
 
 #[derive(Clone)]
-pub(super) struct Login {
+pub(super) struct RedisLockLogin {
     pub(super) user: Option<String>,
     pub(super) password: String,
 }
 
-impl Target {
-    pub(super) fn read(url: &LockUrl, hedge_delay: Duration) -> Result<Target, RedisUrlError> {
-        let scheme = Scheme::read(&url.scheme)?;
-        let mut options = Options::new(&url.options);
+impl RedisTarget {
+    pub(super) fn read(url: &LockUrl, hedge_delay: Duration) -> Result<RedisTarget, RedisUrlError> {
+        let scheme = RedisScheme::read(&url.scheme)?;
+        let mut options = UrlOptions::new(&url.options);
         let mut path = url.database.clone();
         let master = master_name(&scheme, &mut path, &mut options)?;
         let hosts = hosts(url, master.is_some(), &mut options)?;
-        let mut access = Access {
+        let mut config = RedisConnectConfig {
             login: None,
             fallback: None,
             database: database(&path, &mut options)?,
@@ -74,25 +74,25 @@ impl Target {
             is_sentinel: false,
             hedge_delay,
         };
-        access.tls_for(&hosts[0])?;
+        config.tls_for(&hosts[0])?;
         let own_login = login_in_options(&mut options, "username user", "password")?;
-        let kind = match master {
+        let topology = match master {
             Some(master) => {
-                let sentinels = access.share_logins(url, &scheme, own_login, &mut options)?;
-                Kind::Sentinel(master, Arc::new(sentinels))
+                let sentinels = config.share_logins(url, &scheme, own_login, &mut options)?;
+                LockTopology::Sentinel(master, Arc::new(sentinels))
             }
             None => {
-                access.login = login(either((url.user.clone(), url.password()), own_login), PASSWORD);
-                kind_of(&hosts, scheme.is_cluster || hosts.len() > url.hosts.len())?
+                config.login = login(either((url.user.clone(), url.password()), own_login), PASSWORD);
+                topology_of(&hosts, scheme.is_cluster || hosts.len() > url.hosts.len())?
             }
         };
         let layout = layout(&mut options)?;
         refuse_rest(&options, url)?;
-        let access = Arc::new(access);
-        Ok(Target {
-            kind,
+        let config = Arc::new(config);
+        Ok(RedisTarget {
+            topology,
             hosts,
-            access,
+            config,
             layout,
         })
     }
@@ -100,10 +100,10 @@ impl Target {
 
 /// Whether the Sentinels of a URL have TLS, their addresses, and their master's name. `None` if the URL says
 /// anything else.
-pub(crate) fn sentinel_service(parts: Parts<'_>) -> Option<(bool, Vec<String>, String)> {
-    let url = LockUrl::with_options(parts, 26379, Form::Name).ok()?;
-    let scheme = Scheme::read(&url.scheme).ok()?;
-    let mut options = Options::new(&url.options);
+pub(crate) fn sentinel_service(parts: UrlParts<'_>) -> Option<(bool, Vec<String>, String)> {
+    let url = LockUrl::with_options(parts, 26379, LockUrlForm::Name).ok()?;
+    let scheme = RedisScheme::read(&url.scheme).ok()?;
+    let mut options = UrlOptions::new(&url.options);
     let mut path = url.database.clone();
     let master = master_name(&scheme, &mut path, &mut options).ok()??;
     let hosts = hosts(&url, true, &mut options).ok()?;
@@ -113,15 +113,15 @@ pub(crate) fn sentinel_service(parts: Parts<'_>) -> Option<(bool, Vec<String>, S
 }
 
 #[derive(Default)]
-struct Scheme {
+struct RedisScheme {
     has_tls: bool,
     is_sentinel: bool,
     is_cluster: bool,
 }
 
-impl Scheme {
-    fn read(text: &str) -> Result<Scheme, RedisUrlError> {
-        let mut scheme = Scheme::default();
+impl RedisScheme {
+    fn read(text: &str) -> Result<RedisScheme, RedisUrlError> {
+        let mut scheme = RedisScheme::default();
         for word in text.split(['+', '-']) {
             match word {
                 "redis" | "valkey" => {}
@@ -141,9 +141,9 @@ impl Scheme {
 
 /// Takes the name by which sentinels know the primary out of the path, the options, or the part after `#`.
 fn master_name(
-    scheme: &Scheme,
+    scheme: &RedisScheme,
     path: &mut String,
-    options: &mut Options,
+    options: &mut UrlOptions,
 ) -> Result<Option<String>, RedisUrlError> {
     let mut names = Vec::new();
     if scheme.is_sentinel {
@@ -168,10 +168,10 @@ fn master_name(
 }
 
 /// go-redis names further hosts with `addr`.
-fn hosts(url: &LockUrl, are_sentinels: bool, options: &mut Options) -> Result<Vec<String>, RedisUrlError> {
-    let mut hosts = url.written.clone();
+fn hosts(url: &LockUrl, are_sentinels: bool, options: &mut UrlOptions) -> Result<Vec<String>, RedisUrlError> {
+    let mut hosts = url.written_hosts.clone();
     for more in options.take("addr") {
-        let host = Host::read(&more).filter(|host| !host.name.is_empty());
+        let host = UrlHost::read(&more).filter(|host| !host.name.is_empty());
         hosts.push(host.ok_or(RedisUrlError::Addr)?);
     }
     let is_odd = |letter: char| letter.is_whitespace() || "<>\\^|[]".contains(letter);
@@ -182,18 +182,18 @@ fn hosts(url: &LockUrl, are_sentinels: bool, options: &mut Options) -> Result<Ve
     Ok(hosts.iter().map(|host| host.address(port)).collect())
 }
 
-fn kind_of(hosts: &[String], is_cluster: bool) -> Result<Kind, RedisUrlError> {
+fn topology_of(hosts: &[String], is_cluster: bool) -> Result<LockTopology, RedisUrlError> {
     match hosts.len() {
-        _ if is_cluster => Ok(Kind::Cluster),
-        1 => Ok(Kind::Single),
+        _ if is_cluster => Ok(LockTopology::Cluster),
+        1 => Ok(LockTopology::Single),
         2 => Err(RedisUrlError::TwoServers),
         count if (1..count).any(|at| hosts[..at].contains(&hosts[at])) => Err(RedisUrlError::ServerTwice),
-        _ => Ok(Kind::Redlock),
+        _ => Ok(LockTopology::Redlock),
     }
 }
 
 /// Clients disagree on whether the path or the option counts, so both must say the same.
-fn database(path: &str, options: &mut Options) -> Result<u32, RedisUrlError> {
+fn database(path: &str, options: &mut UrlOptions) -> Result<u32, RedisUrlError> {
     let mut all = options.take("db database");
     all.extend(Some(path.trim_end_matches('/').to_owned()).filter(|path| !path.is_empty()));
     let mut numbers = all
@@ -209,17 +209,17 @@ fn database(path: &str, options: &mut Options) -> Result<u32, RedisUrlError> {
     }
 }
 
-fn layout(options: &mut Options) -> Result<Layout, RedisUrlError> {
+fn layout(options: &mut UrlOptions) -> Result<KeyLayout, RedisUrlError> {
     let is_absent = options.find("redisson").is_none();
     match options.take_one("redisson")?.as_deref().and_then(flag) {
-        Some(true) => Ok(Layout::Redisson),
-        Some(false) => Ok(Layout::Plain),
-        None if is_absent => Ok(Layout::Plain),
+        Some(true) => Ok(KeyLayout::Redisson),
+        Some(false) => Ok(KeyLayout::Plain),
+        None if is_absent => Ok(KeyLayout::Plain),
         None => Err(RedisUrlError::Redisson),
     }
 }
 
-fn tls_files(has_tls: bool, options: &mut Options) -> Result<Option<ClientFiles>, RedisUrlError> {
+fn tls_files(has_tls: bool, options: &mut UrlOptions) -> Result<Option<ClientTlsFiles>, RedisUrlError> {
     let is_off = |value: &str| {
         flag(value) == Some(false) || matches!(&*value.to_ascii_lowercase(), "none" | "cert_none")
     };
@@ -249,39 +249,43 @@ fn tls_files(has_tls: bool, options: &mut Options) -> Result<Option<ClientFiles>
     }
     // One file can have both the certificate and its key.
     let pair = cert.map(|cert| (cert.clone(), key.unwrap_or(cert)));
-    Ok(has_tls.then_some(ClientFiles { ca, pair, alpn: None }))
+    Ok(has_tls.then_some(ClientTlsFiles { ca, pair, alpn: None }))
 }
 
 /// A user and a password.
-type Given = (Option<String>, Option<String>);
+type UserAndPassword = (Option<String>, Option<String>);
 
-fn login_in_options(options: &mut Options, user: &str, password: &str) -> Result<Given, RedisUrlError> {
+fn login_in_options(
+    options: &mut UrlOptions,
+    user: &str,
+    password: &str,
+) -> Result<UserAndPassword, RedisUrlError> {
     Ok((options.take_one(user)?, options.take_one(password)?))
 }
 
-fn either((user, password): Given, other: Given) -> Given {
+fn either((user, password): UserAndPassword, other: UserAndPassword) -> UserAndPassword {
     (user.or(other.0), password.or(other.1))
 }
 
-fn login((user, password): Given, in_variable: &str) -> Option<Login> {
+fn login((user, password): UserAndPassword, in_variable: &str) -> Option<RedisLockLogin> {
     let password = password.or_else(|| variable(in_variable));
-    (user.is_some() || password.is_some()).then(|| Login {
+    (user.is_some() || password.is_some()).then(|| RedisLockLogin {
         user,
         password: password.unwrap_or_default(),
     })
 }
 
-impl Access {
+impl RedisConnectConfig {
     /// Sets the primary's login, and returns the way to the sentinels. The login before the hosts is the
     /// primary's, but in the URLs of go-redis the sentinels'. A server without a login of its own gets the
     /// other one if it asks.
     fn share_logins(
         &mut self,
         url: &LockUrl,
-        scheme: &Scheme,
-        own: Given,
-        options: &mut Options,
-    ) -> Result<Access, RedisUrlError> {
+        scheme: &RedisScheme,
+        own: UserAndPassword,
+        options: &mut UrlOptions,
+    ) -> Result<RedisConnectConfig, RedisUrlError> {
         let in_url = (url.user.clone(), url.password());
         let of_sentinels = login_in_options(options, "sentinelusername sentineluser", "sentinelpassword")?;
         let (of_primary, of_sentinels) = match scheme.is_sentinel || own.1.is_none() {
@@ -293,7 +297,7 @@ impl Access {
             true => self.login.clone_from(&of_primary),
             false => self.fallback.clone_from(&of_primary),
         }
-        Ok(Access {
+        Ok(RedisConnectConfig {
             login: login(of_sentinels, "REDIS_SENTINEL_PASSWORD"),
             fallback: of_primary,
             database: 0,
@@ -303,14 +307,16 @@ impl Access {
     }
 
     /// The login to try after this first reply to the greeting.
-    pub(super) fn other_login(&self, reply: &Value) -> Option<Login> {
+    pub(super) fn other_login(&self, reply: &RespValue) -> Option<RedisLockLogin> {
         match (&self.login, reply.error()?) {
             (None, ("NOAUTH", _)) => self.fallback.clone(),
             // Redis 5 has no users.
-            (Some(login), ("ERR", text)) if text.starts_with("wrong number of arguments") => Some(Login {
-                user: None,
-                password: login.password.clone(),
-            }),
+            (Some(login), ("ERR", text)) if text.starts_with("wrong number of arguments") => {
+                Some(RedisLockLogin {
+                    user: None,
+                    password: login.password.clone(),
+                })
+            }
             _ => None,
         }
     }
@@ -322,17 +328,17 @@ impl Access {
         };
         let tls = ServiceTls {
             files,
-            like: Like::Curl,
+            like: CertRules::Curl,
             name: Some(name_in(address)?.to_owned()),
         };
         tls.load()
             .map(Some)
-            .map_err(|unfit| RedisUrlError::TlsFile { unfit })
+            .map_err(|invalid| RedisUrlError::TlsFile { invalid })
     }
 }
 
 /// `options` are those that have not been taken.
-fn refuse_rest(options: &Options, url: &LockUrl) -> Result<(), RedisUrlError> {
+fn refuse_rest(options: &UrlOptions, url: &LockUrl) -> Result<(), RedisUrlError> {
     let is_harmless = |name: &str| {
         let name = name.strip_prefix("sentinel").unwrap_or(name);
         HARMLESS.split(' ').any(|known| known == name)
@@ -365,23 +371,23 @@ const HARMLESS: &str = "timeout sockettimeout socketconnecttimeout socketkeepali
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Kind, LockUrl, RedisUrlError, Target};
-    use crate::endpoint::lock_url::Form;
+    use super::{Duration, LockTopology, LockUrl, RedisTarget, RedisUrlError};
+    use crate::endpoint::lock_url::LockUrlForm;
 
     /// The hosts, the database, and what the hosts are.
     fn read(text: &str) -> Result<String, RedisUrlError> {
-        let url = LockUrl::of_lock(text, Some("job"), (6379, Form::Name), &mut Vec::new())?;
-        let target = Target::read(&url, Duration::ZERO)?;
-        let kind = match &target.kind {
-            Kind::Single => "single",
-            Kind::Redlock => "redlock",
-            Kind::Cluster => "cluster",
-            Kind::Sentinel(master, _) => master,
+        let url = LockUrl::of_lock(text, Some("job"), (6379, LockUrlForm::Name), &mut Vec::new())?;
+        let target = RedisTarget::read(&url, Duration::ZERO)?;
+        let topology = match &target.topology {
+            LockTopology::Single => "single",
+            LockTopology::Redlock => "redlock",
+            LockTopology::Cluster => "cluster",
+            LockTopology::Sentinel(master, _) => master,
         };
         Ok(format!(
-            "{} {} {kind}",
+            "{} {} {topology}",
             target.hosts.join(","),
-            target.access.database
+            target.config.database
         ))
     }
 

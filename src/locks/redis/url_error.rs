@@ -2,7 +2,7 @@
 
 use crate::endpoint::lock_url::LockUrlError;
 use crate::endpoint::options::OptionError;
-use crate::net::Unfit;
+use crate::net::TlsFileError;
 
 /// No variant shows a password.
 #[derive(Debug, thiserror::Error)]
@@ -45,8 +45,8 @@ pub(crate) enum RedisUrlError {
     FilesWithoutTls,
     #[error("ssl_keyfile needs ssl_certfile")]
     NoCertificate,
-    #[error("TLS to Redis can't be set up: {unfit}")]
-    TlsFile { unfit: Unfit },
+    #[error("TLS to Redis can't be set up: {invalid}")]
+    TlsFile { invalid: TlsFileError },
     #[error("the URL has an unknown option {0:?}; {OPTIONS}")]
     UnknownOption(String),
     #[error("the URL has an unknown option after its password, in which & must be written %26; {OPTIONS}")]

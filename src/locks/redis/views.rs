@@ -1,13 +1,13 @@
 //! What one sentinel, or one node of a cluster, says about the primary of a lock. Pure.
 
-use super::link::text;
-use crate::base::url::Host;
-use crate::clients::redis::replies::{Instance, address, primary_address};
-use crate::wire::resp::Value;
+use super::connection::text;
+use crate::base::url::UrlHost;
+use crate::clients::redis::replies::{SentinelInstance, address, primary_address};
+use crate::wire::resp::RespValue;
 use crate::wire::resp::addresses::{NodeLine, has_slot};
 
 #[derive(Clone, Default, Debug)]
-pub(super) struct View {
+pub(super) struct MonitorView {
     /// Who says it. One server can have several addresses.
     pub(super) monitor: String,
     /// How many servers elect a new primary.
@@ -25,20 +25,20 @@ pub(super) struct View {
     pub(super) confirms: bool,
 }
 
-impl View {
+impl MonitorView {
     /// Reads the replies to `SENTINEL` with `get-master-addr-by-name`, `master`, `sentinels` and `myid`. A
     /// user may lack the right to all but the first.
-    pub(super) fn of_sentinel(address: &str, replies: &[Value]) -> Option<View> {
+    pub(super) fn of_sentinel(address: &str, replies: &[RespValue]) -> Option<MonitorView> {
         let [primary, about, others, id] = replies else {
             return None;
         };
-        let (primary, about) = (primary_address(primary)?, Instance::read(about));
-        let others = others.list().iter().map(Instance::read);
+        let (primary, about) = (primary_address(primary)?, SentinelInstance::read(about));
+        let others = others.list().iter().map(SentinelInstance::read);
         let others = others.filter_map(|other| other.address);
         let is_down = about.flags.is_some_and(|flags| flags.contains("_down"));
         // Until its failover has ended, a sentinel names the new primary, and describes the old one.
         let has_promoted = about.address.is_some_and(|described| described != primary);
-        Some(View {
+        Some(MonitorView {
             monitor: text(id).unwrap_or_else(|| address.to_owned()),
             voters: about.voters.unwrap_or(1),
             monitors: others.chain([address.to_owned()]).collect(),
@@ -51,7 +51,7 @@ impl View {
     }
 
     /// Reads the reply to `CLUSTER NODES` of the node at `address`.
-    pub(super) fn of_cluster(address: &str, nodes: &str, slot: u16) -> Option<View> {
+    pub(super) fn of_cluster(address: &str, nodes: &str, slot: u16) -> Option<MonitorView> {
         let lines: Vec<_> = lines(nodes).collect();
         let own = lines.iter().find(|line| line.is("myself"))?;
         let owners = lines.iter().filter(|line| has_slot(line.slots(), slot));
@@ -65,7 +65,7 @@ impl View {
         };
         // A slot in brackets is on its way from one node to another.
         let is_voter = |line: &NodeLine<'_>| line.slots().iter().any(|slots| !slots.starts_with('['));
-        Some(View {
+        Some(MonitorView {
             monitor: own.id.to_owned(),
             voters: lines.iter().filter(|line| is_voter(line)).count(),
             monitors: lines.iter().filter_map(address_of).collect(),
@@ -90,9 +90,9 @@ pub(super) fn own_id(nodes: &str) -> Option<&str> {
 }
 
 /// The address that the node at `asked` means by `NAME:PORT`. Without a name it means its own host.
-pub(super) fn named_by(asked: &str, place: &str) -> Option<String> {
-    match place.rsplit_once(':')? {
-        ("" | "?", port) => address(&Host::read(asked)?.name, port),
+pub(super) fn named_by(asked: &str, target: &str) -> Option<String> {
+    match target.rsplit_once(':')? {
+        ("" | "?", port) => address(&UrlHost::read(asked)?.name, port),
         (name, port) => address(name.trim_matches(['[', ']']), port),
     }
 }
@@ -102,7 +102,7 @@ const UNANSWERED_MAX_MS: u64 = 500;
 
 #[cfg(test)]
 mod tests {
-    use super::{View, named_by};
+    use super::{MonitorView, named_by};
 
     const NODES: &str = "\
         a :1@11 myself,master - 0 9000 1 connected 0-99 [7->-b]\n\
@@ -111,15 +111,15 @@ mod tests {
 
     #[test]
     fn a_node_does_not_vouch_for_a_primary_that_leaves_its_ping_unanswered() {
-        let own = View::of_cluster("seed:1", NODES, 7).unwrap();
+        let own = MonitorView::of_cluster("seed:1", NODES, 7).unwrap();
         assert_eq!((&*own.primary, own.replicas, own.confirms), ("seed:1", 0, true));
         assert_eq!(own.monitors, ["seed:1", "[::1]:2", "c.example:3"]);
-        let silent = View::of_cluster("seed:1", NODES, 100).unwrap();
+        let silent = MonitorView::of_cluster("seed:1", NODES, 100).unwrap();
         assert_eq!(
             (&*silent.primary, silent.replicas, silent.confirms),
             ("[::1]:2", 1, false)
         );
-        assert!(View::of_cluster("seed:1", NODES, 101).is_none());
+        assert!(MonitorView::of_cluster("seed:1", NODES, 101).is_none());
     }
 
     #[test]

@@ -2,16 +2,16 @@
 
 use tokio::time::Instant;
 
-use super::statements::Access;
-use super::{Member, Members, Purpose, Session, cure, lease_row, patience};
+use super::statements::StatementAccess;
+use super::{SessionPurpose, SqlHost, SqlHosts, SqlLockSession, grant_hint, lease_row, read_timeout};
 use crate::clients::warnings::warn;
-use crate::locks::holder::Holder;
-use crate::locks::observer::{LockState, Observer};
-use crate::locks::servers::{PATIENCE, within};
-use crate::locks::{Doing, Number, Trouble};
+use crate::locks::hedging::{REQUEST_TIMEOUT, within};
+use crate::locks::holder::LockHolder;
+use crate::locks::observer::{LockObserver, LockState};
+use crate::locks::{BoxFuture, LockError, LockToken};
 
-pub(in crate::locks) struct Database<M: Member> {
-    pub(super) members: Members<M>,
+pub(in crate::locks) struct LockDatabase<M: SqlHost> {
+    pub(super) hosts: SqlHosts<M>,
     /// The lock's name. An observer has none.
     pub(super) name: String,
     pub(super) session: Option<M::Session>,
@@ -19,42 +19,44 @@ pub(in crate::locks) struct Database<M: Member> {
     pub(super) is_slow: bool,
 }
 
-impl<M: Member> Database<M> {
-    pub(in crate::locks) fn new(members: Members<M>, name: &str) -> Database<M> {
-        Database {
-            members,
+impl<M: SqlHost> LockDatabase<M> {
+    pub(in crate::locks) fn new(hosts: SqlHosts<M>, name: &str) -> LockDatabase<M> {
+        LockDatabase {
+            hosts,
             name: name.to_owned(),
             session: None,
             is_slow: false,
         }
     }
 
-    pub(super) async fn connect(&mut self, purpose: Purpose) -> Result<M::Session, Trouble> {
+    pub(super) async fn connect(&mut self, purpose: SessionPurpose) -> Result<M::Session, LockError> {
         let began = Instant::now();
-        let session = self.members.primary(&self.name, purpose).await?;
-        self.is_slow = began.elapsed() > PATIENCE / 2;
-        session.about().warnings.iter().for_each(|text| warn(text));
+        let session = self.hosts.primary(&self.name, purpose).await?;
+        self.is_slow = began.elapsed() > REQUEST_TIMEOUT / 2;
+        session.server_info().warnings.iter().for_each(|text| warn(text));
         Ok(session)
     }
 
     /// If the request fails or is dropped, the next one looks for the primary anew.
-    pub(super) async fn ask<T, E: From<Trouble>>(
+    pub(super) async fn with_session<T, E: From<LockError>>(
         &mut self,
         request: impl AsyncFnOnce(&mut M::Session) -> Result<T, E>,
     ) -> Result<T, E> {
         let mut session = match self.session.take().filter(|session| !session.is_cut()) {
             Some(session) => session,
-            None => self.connect(Purpose::Statements).await?,
+            None => self.connect(SessionPurpose::Statements).await?,
         };
-        let answer = request(&mut session).await?;
+        let response = request(&mut session).await?;
         self.session = Some(session);
-        Ok(answer)
+        Ok(response)
     }
 }
 
-impl<M: Member> Observer for Database<M> {
-    fn read<'a>(&'a mut self, locks: &'a [String]) -> Doing<'a, Vec<LockState>> {
-        Box::pin(self.ask(async |session| within(patience(session), lease_row::states(session, locks)).await))
+impl<M: SqlHost> LockObserver for LockDatabase<M> {
+    fn read<'a>(&'a mut self, locks: &'a [String]) -> BoxFuture<'a, Vec<LockState>> {
+        Box::pin(self.with_session(async |session| {
+            within(read_timeout(session), lease_row::states(session, locks)).await
+        }))
     }
 
     fn batch_max(&self) -> usize {
@@ -63,33 +65,42 @@ impl<M: Member> Observer for Database<M> {
 }
 
 /// The state of the session's own lock. `access` is what the user needs beyond this read.
-pub(super) async fn state(session: &mut impl Session, access: Access) -> Result<LockState, Trouble> {
+pub(super) async fn state(
+    session: &mut impl SqlLockSession,
+    access: StatementAccess,
+) -> Result<LockState, LockError> {
     let locks = [session.lock().to_owned()];
-    let states = within(patience(session), lease_row::states(session, &locks)).await?;
+    let states = within(read_timeout(session), lease_row::states(session, &locks)).await?;
     match states[..] {
         [state @ (LockState::Held(_) | LockState::Free(_))] => Ok(state),
-        _ => Err(Trouble::Refused(format!(
+        _ => Err(LockError::Refused(format!(
             "the lock is a lease, and the user may not read its table; {}",
-            cure(session, access).await
+            grant_hint(session, access).await
         ))),
     }
 }
 
-pub(super) async fn holder(session: &mut impl Session) -> Result<Option<Number>, Trouble> {
-    Ok(match state(session, Access::Read).await? {
+pub(super) async fn holder(session: &mut impl SqlLockSession) -> Result<Option<LockToken>, LockError> {
+    Ok(match state(session, StatementAccess::Read).await? {
         LockState::Held(number) => Some(number),
         LockState::Free(_) | LockState::Unclear => None,
     })
 }
 
 /// The holder of either kind of lock. Another program's session counts too, although it has no token.
-pub(super) async fn describe_holder(session: &mut impl Session) -> Result<Option<Holder>, Trouble> {
+pub(super) async fn describe_holder(
+    session: &mut impl SqlLockSession,
+) -> Result<Option<LockHolder>, LockError> {
     let token = holder(session).await?;
-    let answer = within(patience(session), session.run("SELECT {occupant}", Access::Read)).await?;
-    let occupant: Option<u64> = answer.value(0);
-    Ok((token.is_some() || occupant.is_some()).then(|| Holder {
+    let response = within(
+        read_timeout(session),
+        session.run("SELECT {occupant}", StatementAccess::Read),
+    )
+    .await?;
+    let occupant: Option<u64> = response.value(0);
+    Ok((token.is_some() || occupant.is_some()).then(|| LockHolder {
         token,
         label: occupant.map(|number| format!("database session {number}")),
-        ..Holder::default()
+        ..LockHolder::default()
     }))
 }

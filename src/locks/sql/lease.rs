@@ -5,21 +5,24 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::database::{self, Database};
+use super::database::{self, LockDatabase};
 use super::lease_row::{self, LeaseRow};
-use super::statements::{Access, StatementError, clock};
-use super::{Member, Purpose, Session, TRY_MAX, note_write, patience, runs, wait_for_table, warn_if_ahead};
+use super::statements::{StatementAccess, StatementError, clock};
+use super::{
+    SessionPurpose, SqlHost, SqlLockSession, TRY_MAX, read_timeout, record_write_start, runs, wait_for_table,
+    warn_if_ahead,
+};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
-use crate::locks::holder::Holder;
+use crate::locks::hedging::{REQUEST_TIMEOUT, first_response, within};
+use crate::locks::holder::LockHolder;
 use crate::locks::observer::LockState;
-use crate::locks::obstacle::{Obstacle, Progress};
 use crate::locks::runs::StoredRuns;
-use crate::locks::servers::{PATIENCE, first_answer, within};
-use crate::locks::{ASK_AGAIN, LockClient, Number, RunsError, Taken, Trouble, random_id};
+use crate::locks::wait_reason::{AcquireProgress, WaitReason};
+use crate::locks::{Grant, LockClient, LockError, LockToken, POLL_INTERVAL, RunsError, random_id};
 
-pub(in crate::locks) struct SqlLease<M: Member> {
-    database: Database<M>,
+pub(in crate::locks) struct SqlLease<M: SqlHost> {
+    database: LockDatabase<M>,
     /// It changes with each release, because a release that arrives late must not end the next lease.
     holder: String,
     /// A claim has been sent since the last release.
@@ -29,8 +32,8 @@ pub(in crate::locks) struct SqlLease<M: Member> {
 }
 
 /// The end of one try at a free lock.
-enum Outcome {
-    Taken(u64, Moment),
+enum LeaseAttempt {
+    Acquired(u64, Moment),
     /// Another client is between its two steps.
     Claimed,
     /// Another holder was counted first.
@@ -38,8 +41,8 @@ enum Outcome {
     Blocked,
 }
 
-impl<M: Member> SqlLease<M> {
-    pub(in crate::locks) fn new(database: Database<M>) -> SqlLease<M> {
+impl<M: SqlHost> SqlLease<M> {
+    pub(in crate::locks) fn new(database: LockDatabase<M>) -> SqlLease<M> {
         SqlLease {
             database,
             holder: random_id(),
@@ -48,47 +51,47 @@ impl<M: Member> SqlLease<M> {
         }
     }
 
-    async fn state(&mut self) -> Result<LockState, Trouble> {
+    async fn state(&mut self) -> Result<LockState, LockError> {
         self.database
-            .ask(async |session| database::state(session, Access::Write).await)
+            .with_session(async |session| database::state(session, StatementAccess::Write).await)
             .await
     }
 
     /// `last` is the last token, whose holder is gone.
-    async fn try_after(&mut self, last: u64, progress: &Progress) -> Result<Outcome, Trouble> {
+    async fn try_after(&mut self, last: u64, progress: &AcquireProgress) -> Result<LeaseAttempt, LockError> {
         let row = LeaseRow {
             holder: &self.holder,
-            ttl: self.database.members.ttl,
+            ttl: self.database.hosts.ttl,
         };
         self.may_hold = true;
-        note_write(progress);
-        let trying = self
-            .database
-            .ask(async |session| match claim_and_count(session, &row, last).await {
-                Err(StatementError::Blocked) => Ok(Outcome::Blocked),
-                outcome => outcome.map_err(Trouble::from),
-            });
+        record_write_start(progress);
+        let trying =
+            self.database
+                .with_session(async |session| match claim_and_count(session, &row, last).await {
+                    Err(StatementError::Blocked) => Ok(LeaseAttempt::Blocked),
+                    outcome => outcome.map_err(LockError::from),
+                });
         timeout(TRY_MAX, trying)
             .await
-            .map_err(|_late| progress.trouble())?
+            .map_err(|_late| progress.to_error())?
     }
 
     /// `None` if the lease has ended before it could be used.
-    async fn begin(&mut self, token: u64, mut asked_at: Moment) -> Result<Option<Taken>, Trouble> {
+    async fn begin(&mut self, token: u64, mut asked_at: Moment) -> Result<Option<Grant>, LockError> {
         self.token = token;
         // A commit may have waited for a replica, or this process was paused.
-        if boot_now().since(asked_at) > self.database.members.ttl / 10 {
-            asked_at = match self.keep().await {
-                Err(Trouble::Lost(_)) => return Ok(None),
-                kept => kept?,
+        if boot_now().since(asked_at) > self.database.hosts.ttl / 10 {
+            asked_at = match self.renew().await {
+                Err(LockError::Lost(_)) => return Ok(None),
+                renewed => renewed?,
             };
         }
-        Ok(Some(Taken::of(token, asked_at)))
+        Ok(Some(Grant::of(token, asked_at)))
     }
 }
 
-impl<M: Member> LockClient for SqlLease<M> {
-    async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble> {
+impl<M: SqlHost> LockClient for SqlLease<M> {
+    async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         let began = Instant::now();
         // An earlier call may have taken the lease, and have lost its answer.
         self.release().await?;
@@ -98,70 +101,71 @@ impl<M: Member> LockClient for SqlLease<M> {
                 if !wait {
                     return Ok(None);
                 }
-                progress.note(Obstacle::Holder);
+                progress.record(WaitReason::Holder);
                 has_waited = true;
-                sleep(ASK_AGAIN / 2).await;
+                sleep(POLL_INTERVAL / 2).await;
                 continue;
             };
-            if std::mem::take(&mut has_waited) && self.database.members.all.len() > 1 {
+            if std::mem::take(&mut has_waited) && self.database.hosts.all.len() > 1 {
                 // Another host may have become the primary meanwhile.
                 self.database.session = None;
                 continue;
             }
-            let last = last.and_then(Number::as_integer).unwrap_or(0);
+            let last = last.and_then(LockToken::as_integer).unwrap_or(0);
             match self.try_after(last, progress).await? {
-                Outcome::Taken(token, asked_at) => match self.begin(token, asked_at).await? {
-                    Some(taken) => return Ok(Some(taken)),
+                LeaseAttempt::Acquired(token, asked_at) => match self.begin(token, asked_at).await? {
+                    Some(grant) => return Ok(Some(grant)),
                     None => self.release().await?,
                 },
-                Outcome::Overtaken => self.release().await?,
-                Outcome::Claimed => {
-                    progress.note(Obstacle::Claimed);
-                    sleep(ASK_AGAIN / 5).await;
+                LeaseAttempt::Overtaken => self.release().await?,
+                LeaseAttempt::Claimed => {
+                    progress.record(WaitReason::Claimed);
+                    sleep(POLL_INTERVAL / 5).await;
                 }
-                Outcome::Blocked => wait_for_table(progress).await,
+                LeaseAttempt::Blocked => wait_for_table(progress).await,
             }
         }
-        Err(progress.trouble())
+        Err(progress.to_error())
     }
 
     /// A silent connection may be dead, or only slow. So new connections race with it.
-    async fn keep(&mut self) -> Result<Moment, Trouble> {
+    async fn renew(&mut self) -> Result<Moment, LockError> {
         let open = self.database.session.take().filter(|session| !session.is_cut());
-        let Database { members, name, .. } = &self.database;
-        let round_trip = open.as_ref().map(|session| session.about().round_trip);
-        let head_start = (members.ttl / 10).clamp(ASK_AGAIN, PATIENCE) + round_trip.unwrap_or_default();
+        let LockDatabase { hosts, name, .. } = &self.database;
+        let round_trip = open.as_ref().map(|session| session.server_info().round_trip);
+        let head_start =
+            (hosts.ttl / 10).clamp(POLL_INTERVAL, REQUEST_TIMEOUT) + round_trip.unwrap_or_default();
         let row = LeaseRow {
             holder: &self.holder,
-            ttl: members.ttl,
+            ttl: hosts.ttl,
         };
         let attempt = async |open: Option<M::Session>| {
             let mut session = match open {
                 Some(session) => session,
-                None => members.primary(name, Purpose::Statements).await?,
+                None => hosts.primary(name, SessionPurpose::Statements).await?,
             };
-            let asked_at = within(RENEWAL_MAX, renew(&mut session, &row, self.token)).await?;
+            let asked_at = within(RENEWAL_MAX, renew_row(&mut session, &row, self.token)).await?;
             Ok((session, asked_at))
         };
         let attempts = [open, None, None].map(attempt);
-        let (session, asked_at) = first_answer(attempts.into(), head_start).await?;
+        let (session, asked_at) = first_response(attempts.into(), head_start).await?;
         self.database.session = Some(session);
         Ok(asked_at)
     }
 
-    async fn release(&mut self) -> Result<(), Trouble> {
+    async fn release(&mut self) -> Result<(), LockError> {
         if !self.may_hold {
             return Ok(());
         }
         let row = LeaseRow {
             holder: &self.holder,
-            ttl: self.database.members.ttl,
+            ttl: self.database.hosts.ttl,
         };
         let releasing =
-            async |session: &mut M::Session| within(patience(session), row.release(session)).await;
-        match self.database.ask(releasing).await {
+            async |session: &mut M::Session| within(read_timeout(session), row.release(session)).await;
+        match self.database.with_session(releasing).await {
             // A user who may not write the table has no row in it.
-            Err(Trouble::Refused(_)) if self.token == 0 => {}
+            Err(LockError::Refused(_)) if self.token == 0 => {}
             released => released?,
         }
         self.holder = random_id();
@@ -170,57 +174,61 @@ impl<M: Member> LockClient for SqlLease<M> {
         Ok(())
     }
 
-    async fn holder(&mut self) -> Result<Option<Number>, Trouble> {
-        self.database.ask(database::holder).await
+    async fn holder(&mut self) -> Result<Option<LockToken>, LockError> {
+        self.database.with_session(database::holder).await
     }
 
-    async fn describe_holder(&mut self) -> Result<Option<Holder>, Trouble> {
+    async fn describe_holder(&mut self) -> Result<Option<LockHolder>, LockError> {
         // A session without a token doesn't keep a lease out, and one that waits for it is not its holder.
-        let holder = self.database.ask(database::describe_holder).await?;
+        let holder = self.database.with_session(database::describe_holder).await?;
         Ok(holder.filter(|holder| holder.token.is_some()))
     }
 
     async fn load_runs(&mut self) -> Result<StoredRuns, RunsError> {
-        self.database.ask(runs::load).await
+        self.database.with_session(runs::load).await
     }
 
     async fn save_runs(&mut self, token: u64, text: &str) -> Result<(), RunsError> {
         let saving = async |session: &mut M::Session| runs::save(session, token, text).await;
-        self.database.ask(saving).await
+        self.database.with_session(saving).await
     }
 }
 
 async fn claim_and_count(
-    session: &mut impl Session,
+    session: &mut impl SqlLockSession,
     row: &LeaseRow<'_>,
     last: u64,
-) -> Result<Outcome, StatementError> {
+) -> Result<LeaseAttempt, StatementError> {
     session.prepare_for_lease().await?;
     let now = clock(session).await?;
     let token = now.max(last.saturating_add(1));
     let asked_at = boot_now();
     if !row.claim(session, token).await? {
-        return Ok(Outcome::Claimed);
+        return Ok(LeaseAttempt::Claimed);
     }
     if !lease_row::count(session, last, token).await? {
-        return Ok(Outcome::Overtaken);
+        return Ok(LeaseAttempt::Overtaken);
     }
     warn_if_ahead(token, now);
-    Ok(Outcome::Taken(token, asked_at))
+    Ok(LeaseAttempt::Acquired(token, asked_at))
 }
 
-async fn renew(session: &mut impl Session, row: &LeaseRow<'_>, token: u64) -> Result<Moment, Trouble> {
+async fn renew_row(
+    session: &mut impl SqlLockSession,
+    row: &LeaseRow<'_>,
+    token: u64,
+) -> Result<Moment, LockError> {
     let asked_at = boot_now();
     match row.renew(session).await {
         Ok(true) => Ok(asked_at),
         // Only a primary may say that the lease is lost, and the read fails on any other server.
-        Ok(false) => match database::holder(session).await? == Some(Number::of(token)) {
-            true => Err(Trouble::Away("the server has not renewed the lease".into())),
-            false => Err(Trouble::Lost(
+        Ok(false) => match database::holder(session).await? == Some(LockToken::of(token)) {
+            true => Err(LockError::Away("the server has not renewed the lease".into())),
+            false => Err(LockError::Lost(
                 "its lease has run out, or another holder has it".into(),
             )),
         },
-        Err(StatementError::Blocked) => Err(Trouble::Away(BLOCKED.into())),
+        Err(StatementError::Blocked) => Err(LockError::Away(BLOCKED.into())),
         Err(error) => Err(error.into()),
     }
 }

@@ -9,18 +9,18 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::statements::{Access, StatementError, update_or_insert};
-use super::tables::{LEASES, with_cure};
-use super::{Session, TRY_MAX};
+use super::statements::{StatementAccess, StatementError, update_or_insert};
+use super::tables::{LEASES, with_grant_hint};
+use super::{SqlLockSession, TRY_MAX};
 use crate::clients::warnings::warn;
+use crate::locks::hedging::within;
 use crate::locks::observer::LockState;
-use crate::locks::obstacle::{Obstacle, Progress};
-use crate::locks::servers::within;
-use crate::locks::{ASK_AGAIN, Number, Trouble, random_id};
+use crate::locks::wait_reason::{AcquireProgress, WaitReason};
+use crate::locks::{LockError, LockToken, POLL_INTERVAL, random_id};
 
 /// What the table `fencegate_locks` says about a lock.
 #[derive(Clone, Copy)]
-pub(in crate::locks) enum Counter {
+pub(in crate::locks) enum CounterState {
     Known(LockState),
     /// A lease has got this last token, so only the lease's row tells whether it is held.
     OfLease(u64),
@@ -35,7 +35,11 @@ pub(super) struct LeaseRow<'a> {
 
 impl LeaseRow<'_> {
     /// False if another client's lease or claim has not expired. A client whose answer was lost can claim again.
-    pub(super) async fn claim(&self, session: &mut impl Session, token: u64) -> Result<bool, StatementError> {
+    pub(super) async fn claim(
+        &self,
+        session: &mut impl SqlLockSession,
+        token: u64,
+    ) -> Result<bool, StatementError> {
         let (holder, expires) = (self.holder, self.expires());
         let statements = [
             format!(
@@ -46,29 +50,29 @@ impl LeaseRow<'_> {
                 "INSERT INTO {{leases}} VALUES ({{key}}, {token}, '{holder}', {expires}) {{unless_there}}"
             ),
         ];
-        LEASES.write(session, &statements, Access::Write).await
+        LEASES.write(session, &statements, StatementAccess::Write).await
     }
 
     /// False if the lease is not held. An expired one stays expired, because a gate may have shut its token out.
-    pub(super) async fn renew(&self, session: &mut impl Session) -> Result<bool, StatementError> {
+    pub(super) async fn renew(&self, session: &mut impl SqlLockSession) -> Result<bool, StatementError> {
         let statement = format!(
             "UPDATE {{leases}} SET expires = {} WHERE {{key_column}} = {{key}} AND holder = '{}' AND expires > {{now}} \
              AND token = (SELECT epoch FROM {{locks}} WHERE {{key_column}} = {{key}}) AND {{is_writable}}",
             self.expires(),
             self.holder
         );
-        match session.run(&statement, Access::Write).await {
+        match session.run(&statement, StatementAccess::Write).await {
             Err(StatementError::MissingTable) => Ok(false),
-            answer => Ok(answer?.changed > 0),
+            response => Ok(response?.changed > 0),
         }
     }
 
-    pub(super) async fn release(&self, session: &mut impl Session) -> Result<(), StatementError> {
+    pub(super) async fn release(&self, session: &mut impl SqlLockSession) -> Result<(), StatementError> {
         let statement = format!(
             "UPDATE {{leases}} SET expires = 0 WHERE {{key_column}} = {{key}} AND holder = '{}' AND {{is_writable}}",
             self.holder
         );
-        match session.run(&statement, Access::Write).await {
+        match session.run(&statement, StatementAccess::Write).await {
             Ok(_) | Err(StatementError::MissingTable) => Ok(()),
             Err(error) => Err(error),
         }
@@ -80,15 +84,19 @@ impl LeaseRow<'_> {
 }
 
 /// Makes `token` the last one. False if another holder was counted after `last`.
-pub(super) async fn count(session: &mut impl Session, last: u64, token: u64) -> Result<bool, StatementError> {
+pub(super) async fn count(
+    session: &mut impl SqlLockSession,
+    last: u64,
+    token: u64,
+) -> Result<bool, StatementError> {
     let statements = [
         format!(
             "UPDATE {{locks}} SET epoch = {token}, {{session_column}} = 0 WHERE {{key_column}} = {{key}} AND epoch = {last}"
         ),
         format!("INSERT INTO {{locks}} VALUES ({{key}}, {token}, 0) {{unless_there}}"),
     ];
-    match update_or_insert(session, &statements, Access::Write).await {
-        Err(error) => Err(with_cure(error, session, Access::Write).await),
+    match update_or_insert(session, &statements, StatementAccess::Write).await {
+        Err(error) => Err(with_grant_hint(error, session, StatementAccess::Write).await),
         counted => counted,
     }
 }
@@ -96,22 +104,22 @@ pub(super) async fn count(session: &mut impl Session, last: u64, token: u64) -> 
 /// For a session lock that follows a lease: waits for its end, and returns its token. `None` if it is held, and `wait`
 /// is false.
 pub(in crate::locks) async fn after_lease(
-    session: &mut impl Session,
+    session: &mut impl SqlLockSession,
     wait: bool,
-    progress: &Progress,
-) -> Result<Option<u64>, Trouble> {
+    progress: &AcquireProgress,
+) -> Result<Option<u64>, LockError> {
     loop {
         match within(TRY_MAX, token_of_ended(session)).await? {
-            None if wait => progress.note(Obstacle::Holder),
+            None if wait => progress.record(WaitReason::Holder),
             ended => return Ok(ended),
         }
-        sleep(ASK_AGAIN / 2).await;
+        sleep(POLL_INTERVAL / 2).await;
     }
 }
 
-async fn token_of_ended(session: &mut impl Session) -> Result<Option<u64>, Trouble> {
-    let answer = session.run(LAST_TOKEN, Access::Read).await?;
-    let last = answer.value(0).unwrap_or_default();
+async fn token_of_ended(session: &mut impl SqlLockSession) -> Result<Option<u64>, LockError> {
+    let response = session.run(LAST_TOKEN, StatementAccess::Read).await?;
+    let last = response.value(0).unwrap_or_default();
     let lock = session.lock().to_owned();
     if !are_held(session, &[(&lock, last)]).await?.is_empty() {
         return Ok(None);
@@ -125,14 +133,17 @@ async fn token_of_ended(session: &mut impl Session) -> Result<Option<u64>, Troub
 }
 
 /// The state of each lock. The table of the leases is read only for locks that need it.
-pub(super) async fn states(session: &mut impl Session, locks: &[String]) -> Result<Vec<LockState>, Trouble> {
+pub(super) async fn states(
+    session: &mut impl SqlLockSession,
+    locks: &[String],
+) -> Result<Vec<LockState>, LockError> {
     let counters = session.read(locks).await?;
     let mut states = Vec::new();
     let mut leases = Vec::new();
     for (at, (lock, counter)) in locks.iter().zip(counters).enumerate() {
         states.push(match counter {
-            Counter::Known(state) => state,
-            Counter::OfLease(token) => {
+            CounterState::Known(state) => state,
+            CounterState::OfLease(token) => {
                 leases.push((at, (&**lock, token)));
                 LockState::Unclear
             }
@@ -148,15 +159,18 @@ pub(super) async fn states(session: &mut impl Session, locks: &[String]) -> Resu
             }
             held => held?,
         };
-        for (place, (at, (_, token))) in batch.iter().enumerate() {
-            states[*at] = LockState::of(Some(Number::of(*token)), held.contains(&place));
+        for (index, (at, (_, token))) in batch.iter().enumerate() {
+            states[*at] = LockState::of(Some(LockToken::of(*token)), held.contains(&index));
         }
     }
     Ok(states)
 }
 
 /// The places in the list of the leases that are held with these tokens.
-async fn are_held(session: &mut impl Session, leases: &[(&str, u64)]) -> Result<Vec<usize>, StatementError> {
+async fn are_held(
+    session: &mut impl SqlLockSession,
+    leases: &[(&str, u64)],
+) -> Result<Vec<usize>, StatementError> {
     let select = |(at, (lock, token)): (usize, &(&str, u64))| {
         let key = session.fill("{key}", lock);
         format!(
@@ -164,13 +178,16 @@ async fn are_held(session: &mut impl Session, leases: &[(&str, u64)]) -> Result<
         )
     };
     let selects: Vec<String> = leases.iter().enumerate().map(select).collect();
-    match session.run(&selects.join(" UNION ALL "), Access::Read).await {
-        Ok(answer) => {
-            let places = answer.rows.into_iter().flatten().flatten();
-            Ok(places.filter_map(|place| place.parse().ok()).collect())
+    match session
+        .run(&selects.join(" UNION ALL "), StatementAccess::Read)
+        .await
+    {
+        Ok(response) => {
+            let indexes = response.rows.into_iter().flatten().flatten();
+            Ok(indexes.filter_map(|index| index.parse().ok()).collect())
         }
         Err(StatementError::MissingTable) => Ok(Vec::new()),
-        Err(error) => Err(with_cure(error, session, Access::Read).await),
+        Err(error) => Err(with_grant_hint(error, session, StatementAccess::Read).await),
     }
 }
 

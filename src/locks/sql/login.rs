@@ -4,57 +4,57 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::endpoint::tls::Mode;
-use crate::locks::Trouble;
+use crate::endpoint::tls::DatabaseTlsMode;
+use crate::locks::LockError;
 
 /// Why a login has failed.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::locks) enum LoginError {
+pub(in crate::locks) enum SqlLoginError {
     #[error("the server offers no TLS; turn it on there, or don't demand it in the lock's URL")]
     TlsNotOffered,
     /// A login with TLS may succeed where this one without it has failed, or the other way round.
     #[error(transparent)]
-    MayDependOnTls(Trouble),
+    MayDependOnTls(LockError),
     #[error(transparent)]
-    Other(#[from] Trouble),
+    Other(#[from] LockError),
 }
 
-impl LoginError {
-    pub(in crate::locks) fn trouble(self) -> Trouble {
+impl SqlLoginError {
+    pub(in crate::locks) fn into_lock_error(self) -> LockError {
         match self {
-            LoginError::TlsNotOffered => Trouble::Refused(self.to_string()),
-            LoginError::MayDependOnTls(trouble) | LoginError::Other(trouble) => trouble,
+            SqlLoginError::TlsNotOffered => LockError::Refused(self.to_string()),
+            SqlLoginError::MayDependOnTls(error) | SqlLoginError::Other(error) => error,
         }
     }
 }
 
 /// `attempt` is told whether to use TLS. Each attempt has the time `limit`.
 pub(in crate::locks) async fn log_in<T>(
-    mode: Mode,
+    mode: DatabaseTlsMode,
     limit: Duration,
-    attempt: impl AsyncFn(bool) -> Result<T, LoginError>,
-) -> Result<T, Trouble> {
-    let late = |_| Err(Trouble::Away(format!("no login within {limit:?}")).into());
-    let with_tls = mode >= Mode::Prefer;
+    attempt: impl AsyncFn(bool) -> Result<T, SqlLoginError>,
+) -> Result<T, LockError> {
+    let late = |_| Err(LockError::Away(format!("no login within {limit:?}")).into());
+    let with_tls = mode >= DatabaseTlsMode::Prefer;
     let first = match timeout(limit, attempt(with_tls)).await.unwrap_or_else(late) {
         Ok(done) => return Ok(done),
-        Err(LoginError::Other(trouble)) => return Err(trouble),
-        Err(error) if matches!(mode, Mode::Allow | Mode::Prefer) => error,
-        Err(error) => return Err(error.trouble()),
+        Err(SqlLoginError::Other(error)) => return Err(error),
+        Err(error) if matches!(mode, DatabaseTlsMode::Allow | DatabaseTlsMode::Prefer) => error,
+        Err(error) => return Err(error.into_lock_error()),
     };
     let second = timeout(limit, attempt(!with_tls)).await.unwrap_or_else(late);
     second.map_err(|second| match (first, second) {
-        (LoginError::TlsNotOffered, one) | (one, LoginError::TlsNotOffered) => one.trouble(),
-        (first, second) => both(with_tls, first.trouble(), second.trouble()),
+        (SqlLoginError::TlsNotOffered, one) | (one, SqlLoginError::TlsNotOffered) => one.into_lock_error(),
+        (first, second) => both(with_tls, first.into_lock_error(), second.into_lock_error()),
     })
 }
 
-fn both(began_with_tls: bool, first: Trouble, second: Trouble) -> Trouble {
-    let way = if began_with_tls { "without" } else { "with" };
-    let text = format!("{first}. And {way} TLS: {second}");
+fn both(began_with_tls: bool, first: LockError, second: LockError) -> LockError {
+    let other_mode = if began_with_tls { "without" } else { "with" };
+    let text = format!("{first}. And {other_mode} TLS: {second}");
     match (&first, &second) {
         _ if first == second => first,
-        (Trouble::Refused(_), Trouble::Refused(_)) => Trouble::Refused(text),
-        _ => Trouble::Away(text),
+        (LockError::Refused(_), LockError::Refused(_)) => LockError::Refused(text),
+        _ => LockError::Away(text),
     }
 }

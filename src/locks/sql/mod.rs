@@ -22,23 +22,23 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-pub(super) use self::database::Database;
+pub(super) use self::database::LockDatabase;
 pub(super) use self::lease::SqlLease;
-pub(super) use self::lease_row::{Counter, after_lease};
-pub(super) use self::primary::Members;
+pub(super) use self::lease_row::{CounterState, after_lease};
+pub(super) use self::primary::SqlHosts;
 pub(super) use self::session_lock::SessionLock;
-use self::statements::{Access, Answer, StatementError};
-pub(super) use self::tables::cure;
-use super::obstacle::{Obstacle, Progress};
-use super::servers::PATIENCE;
-use super::{ASK_AGAIN, Taken, Trouble};
+use self::statements::{StatementAccess, StatementError, StatementOutput};
+pub(super) use self::tables::grant_hint;
+use super::hedging::REQUEST_TIMEOUT;
+use super::wait_reason::{AcquireProgress, WaitReason};
+use super::{Grant, LockError, POLL_INTERVAL};
 use crate::base::Moment;
 use crate::clients::ConnectionEnd;
 use crate::clients::warnings::warn;
 
 /// One host of a URL, and the login there.
-pub(super) trait Member {
-    type Session: Session;
+pub(super) trait SqlHost {
+    type Session: SqlLockSession;
 
     /// How many locks one question may name.
     const BATCH_MAX: usize;
@@ -47,12 +47,12 @@ pub(super) trait Member {
     fn shown(&self) -> String;
 
     /// A new session for the lock `name`. It limits its own time.
-    async fn open(&self, name: &str, purpose: Purpose) -> Result<Self::Session, Trouble>;
+    async fn open(&self, name: &str, purpose: SessionPurpose) -> Result<Self::Session, LockError>;
 }
 
 /// What a session is opened for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum SessionPurpose {
     /// It needs its own settings, and must be shared with nobody.
     SessionLock,
     /// A pooler may send each of its statements to another session.
@@ -60,26 +60,26 @@ pub(super) enum Purpose {
 }
 
 /// A connection to a server. When it is dropped, the server ends the session and gives the lock back. The
-/// functions do what their namesakes in [`super::Lock`] and [`super::Observer`] promise for a session lock.
-pub(super) trait Session {
-    fn about(&self) -> &About;
+/// functions do what their namesakes in [`super::Lock`] and [`super::LockObserver`] promise for a session lock.
+pub(super) trait SqlLockSession {
+    fn server_info(&self) -> &SqlServerInfo;
 
-    async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble>;
+    async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError>;
 
-    async fn keep(&mut self) -> Result<Moment, Trouble>;
+    async fn renew(&mut self) -> Result<Moment, LockError>;
 
     fn end(&self) -> &ConnectionEnd;
 
     fn is_cut(&self) -> bool {
-        self.end().has_come()
+        self.end().has_ended()
     }
 
-    async fn release(&mut self) -> Result<(), Trouble>;
+    async fn release(&mut self) -> Result<(), LockError>;
 
-    /// Takes a session whose [`Session::take`] was dropped or has failed out of the lock's queue.
+    /// Takes a session whose [`SqlLockSession::acquire`] was dropped or has failed out of the lock's queue.
     async fn leave_queue(&mut self) {}
 
-    async fn read(&mut self, locks: &[String]) -> Result<Vec<Counter>, Trouble>;
+    async fn read(&mut self, locks: &[String]) -> Result<Vec<CounterState>, LockError>;
 
     /// The name of the lock that it was opened for.
     fn lock(&self) -> &str;
@@ -91,17 +91,21 @@ pub(super) trait Session {
     fn literal(text: &str) -> String;
 
     /// Fills in the words for its own lock, and runs the statement.
-    async fn run(&mut self, statement: &str, access: Access) -> Result<Answer, StatementError>;
+    async fn run(
+        &mut self,
+        statement: &str,
+        access: StatementAccess,
+    ) -> Result<StatementOutput, StatementError>;
 
     /// Makes sure that the database has exactly one table `fencegate_locks`.
     async fn prepare_for_lease(&mut self) -> Result<(), StatementError>;
 }
 
 /// What a new session has learned about its server.
-pub(super) struct About {
+pub(super) struct SqlServerInfo {
     /// The same for two addresses of one server.
     pub(super) identity: String,
-    pub(super) role: Role,
+    pub(super) role: SqlServerRole,
     /// How long the server took for an answer.
     pub(super) round_trip: Duration,
     /// They are shown only if this server is used.
@@ -109,48 +113,48 @@ pub(super) struct About {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
+pub(super) enum SqlServerRole {
     Primary,
     /// A primary whose sessions only read unless they ask for more. Any other primary goes first.
-    Reluctant,
+    ReadOnlyByDefault,
     /// It would give the lock, but that excludes no holder on the primary. The text says how it is known.
     Replica(&'static str),
 }
 
 /// How long a read may take.
-fn patience(session: &impl Session) -> Duration {
-    PATIENCE + session.about().round_trip * 4
+fn read_timeout(session: &impl SqlLockSession) -> Duration {
+    REQUEST_TIMEOUT + session.server_info().round_trip * 4
 }
 
 /// Tells that another session blocks the table, and pauses before the next try.
-pub(super) async fn wait_for_table(progress: &Progress) {
-    progress.note(Obstacle::TableLocked);
-    warn(&Obstacle::TableLocked.to_string());
-    sleep(ASK_AGAIN).await;
+pub(super) async fn wait_for_table(progress: &AcquireProgress) {
+    progress.record(WaitReason::TableLocked);
+    warn(&WaitReason::TableLocked.to_string());
+    sleep(POLL_INTERVAL).await;
 }
 
 /// Notes that a write begins. A table that was locked a moment ago is the likelier cause if it doesn't end.
-pub(super) fn note_write(progress: &Progress) {
-    if progress.obstacle() != Obstacle::TableLocked {
-        progress.note(Obstacle::Commit);
+pub(super) fn record_write_start(progress: &AcquireProgress) {
+    if progress.wait_reason() != WaitReason::TableLocked {
+        progress.record(WaitReason::Commit);
     }
 }
 
-pub(super) fn lost(why: &str) -> Trouble {
-    Trouble::Lost(format!("the session that holds the lock has ended: {why}"))
+pub(super) fn session_lost(why: &str) -> LockError {
+    LockError::Lost(format!("the session that holds the lock has ended: {why}"))
 }
 
 /// The warning for a setting with which a crash can lose the last numbers.
-pub(super) fn loses_numbers(setting: &str, cure: &str) -> String {
+pub(super) fn token_loss_warning(setting: &str, hint: &str) -> String {
     format!(
         "{setting}: a crash can lose the lock's last token, and then only the server's clock makes the next \
-        one higher; {cure}"
+        one higher; {hint}"
     )
 }
 
 /// Warns if the clock doesn't protect this number. `clock` is the server's time in microseconds.
-pub(super) fn warn_if_ahead(number: u64, clock: u64) {
-    if number > clock.saturating_add(AHEAD_MAX) {
+pub(super) fn warn_if_ahead(token: u64, clock: u64) {
+    if token > clock.saturating_add(AHEAD_MAX) {
         warn(
             "the lock's token is ahead of the server's clock, so a failover that loses the last commits gives \
             out a lower one; check the clocks of all servers",

@@ -2,13 +2,13 @@
 
 use crate::base::url::is_secret;
 use crate::endpoint::lock_url::LockUrl;
-use crate::endpoint::options::{Options, plain};
+use crate::endpoint::options::{UrlOptions, normalize};
 
 /// Looks up a variable of the environment.
-pub(in crate::locks) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
+pub(in crate::locks) type VariableLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The plain names of a service's options, separated by spaces.
-pub(in crate::locks) struct Known {
+pub(in crate::locks) struct KnownOptions {
     pub(in crate::locks) used: &'static str,
     /// They change neither which lock is taken nor how safely. A `*` at the end fits every rest.
     pub(in crate::locks) ignored: &'static str,
@@ -18,7 +18,7 @@ pub(in crate::locks) struct Known {
 
 /// Its text follows the place of the options, such as "the URL".
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum UnknownOption {
+pub(crate) enum UnknownOptionError {
     #[error("has an unknown option {name:?}; leave it out. Among the options are lock, {examples}")]
     Named { name: String, examples: &'static str },
     /// After a password with a plain `&`, the name is a piece of that password.
@@ -31,13 +31,13 @@ pub(crate) enum UnknownOption {
 
 #[derive(Debug, thiserror::Error)]
 #[error("the port of the lock's server must be a number from 1 to 65535")]
-pub(crate) struct WrongPort;
+pub(crate) struct InvalidPortError;
 
-impl Known {
+impl KnownOptions {
     /// Refuses an unknown option.
-    pub(in crate::locks) fn read(&self, all: &[(String, String)]) -> Result<Options, UnknownOption> {
+    pub(in crate::locks) fn read(&self, all: &[(String, String)]) -> Result<UrlOptions, UnknownOptionError> {
         for (at, (name, _)) in all.iter().enumerate() {
-            let plain = plain(name);
+            let plain = normalize(name);
             let fits = |word: &str| {
                 word.strip_suffix('*')
                     .map_or(word == plain, |head| plain.starts_with(head))
@@ -47,19 +47,19 @@ impl Known {
             }
             let examples = self.examples;
             return Err(match all[..at].iter().any(|(name, _)| is_secret(name)) {
-                true => UnknownOption::AfterPassword { examples },
-                false => UnknownOption::Named {
+                true => UnknownOptionError::AfterPassword { examples },
+                false => UnknownOptionError::Named {
                     name: name.clone(),
                     examples,
                 },
             });
         }
-        Ok(Options::new(all))
+        Ok(UrlOptions::new(all))
     }
 }
 
 /// Whether every version accepts the URL. Then its server and its checks of certificates must stay as they are.
-pub(in crate::locks) fn is_original(url: &LockUrl, schemes: &[&str], options: [&'static str; 2]) -> bool {
+pub(in crate::locks) fn is_legacy_url(url: &LockUrl, schemes: &[&str], options: [&'static str; 2]) -> bool {
     is_fixed(url) && schemes.contains(&&*url.scheme) && url.options(options).is_ok()
 }
 
@@ -67,7 +67,7 @@ pub(in crate::locks) fn is_original(url: &LockUrl, schemes: &[&str], options: [&
 /// database's own clients.
 pub(in crate::locks) fn is_fixed(url: &LockUrl) -> bool {
     let is_named = |name: &str| !name.is_empty() && socket_in(name).is_none();
-    !url.is_named_apart && url.written.iter().any(|host| is_named(&host.name))
+    !url.has_separate_name && url.written_hosts.iter().any(|host| is_named(&host.name))
 }
 
 /// The path, if a URL's host is a percent-encoded one.
@@ -77,7 +77,7 @@ pub(in crate::locks) fn socket_in(host: &str) -> Option<String> {
 }
 
 /// The warning for a variable or a file that other clients obey.
-pub(in crate::locks) fn not_obeyed(source: &str, instead: &str, form: &str) -> String {
+pub(in crate::locks) fn ignored_setting_warning(source: &str, instead: &str, form: &str) -> String {
     format!(
         "this is probably not the lock that you mean: {source} is ignored, and the lock is {instead}. To leave no \
         doubt, write {form} in the URL; hold also obeys it if the lock's name is given with --name. If that is \
@@ -85,7 +85,7 @@ pub(in crate::locks) fn not_obeyed(source: &str, instead: &str, form: &str) -> S
     )
 }
 
-pub(in crate::locks) fn port(text: &str) -> Result<u16, WrongPort> {
+pub(in crate::locks) fn port(text: &str) -> Result<u16, InvalidPortError> {
     let port = text.trim().parse().ok().filter(|port| *port != 0);
-    port.ok_or(WrongPort)
+    port.ok_or(InvalidPortError)
 }

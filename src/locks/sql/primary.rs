@@ -7,125 +7,129 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Member, Purpose, Role, Session};
+use super::{SessionPurpose, SqlHost, SqlLockSession, SqlServerRole};
 use crate::clients::warnings::warn;
-use crate::locks::Trouble;
-use crate::locks::servers::PATIENCE;
+use crate::locks::LockError;
+use crate::locks::hedging::REQUEST_TIMEOUT;
 
 /// The hosts of a URL, in its order.
-pub(in crate::locks) struct Members<M> {
+pub(in crate::locks) struct SqlHosts<M> {
     pub(in crate::locks) all: Vec<M>,
     /// A session ends if it is silent for so long.
     pub(in crate::locks) ttl: Duration,
     /// Of several primaries the first one is used, because every version does that with this URL. Otherwise
     /// none is used.
-    pub(in crate::locks) takes_first: bool,
+    pub(in crate::locks) uses_first_primary: bool,
 }
 
 /// A session that could take the lock, or why there is none.
-type Answer<M> = Result<<M as Member>::Session, Trouble>;
+type ConnectResult<M> = Result<<M as SqlHost>::Session, LockError>;
 
-enum Found<S> {
+enum SqlPrimaryOutcome<S> {
     Primary(S),
-    Several(Trouble),
-    None(Trouble),
+    Several(LockError),
+    None(LockError),
 }
 
-impl<M: Member> Members<M> {
+impl<M: SqlHost> SqlHosts<M> {
     /// A session on the primary.
-    pub(super) async fn primary(&self, name: &str, purpose: Purpose) -> Answer<M> {
-        match self.choose(self.ask_all(name, purpose).await) {
-            Found::Primary(session) => Ok(session),
-            Found::Several(trouble) | Found::None(trouble) => Err(trouble),
+    pub(super) async fn primary(&self, name: &str, purpose: SessionPurpose) -> ConnectResult<M> {
+        match self.choose(self.connect_to_all(name, purpose).await) {
+            SqlPrimaryOutcome::Primary(session) => Ok(session),
+            SqlPrimaryOutcome::Several(error) | SqlPrimaryOutcome::None(error) => Err(error),
         }
     }
 
     /// Returns when a session should stop asking this server for the lock. A server that hangs or was replaced
     /// doesn't say so.
-    pub(super) async fn moved_from(&self, identity: &str, name: &str) -> Trouble {
+    pub(super) async fn until_primary_changes(&self, identity: &str, name: &str) -> LockError {
         loop {
-            sleep(self.ttl.clamp(LOOK_MIN, LOOK_MAX)).await;
-            match self.choose(self.ask_all(name, Purpose::Statements).await) {
-                Found::Primary(session) if session.about().identity != identity => {
-                    return Trouble::Away("another server has become the primary".into());
+            sleep(self.ttl.clamp(PROBE_INTERVAL_MIN, PROBE_INTERVAL_MAX)).await;
+            match self.choose(self.connect_to_all(name, SessionPurpose::Statements).await) {
+                SqlPrimaryOutcome::Primary(session) if session.server_info().identity != identity => {
+                    return LockError::Away("another server has become the primary".into());
                 }
-                Found::Several(trouble) => return trouble,
-                Found::Primary(_) | Found::None(_) => {}
+                SqlPrimaryOutcome::Several(error) => return error,
+                SqlPrimaryOutcome::Primary(_) | SqlPrimaryOutcome::None(_) => {}
             }
         }
     }
 
     /// Each member's answer. After the first session, the others get little more time: that session is silent
     /// meanwhile.
-    async fn ask_all(&self, name: &str, purpose: Purpose) -> Vec<Answer<M>> {
+    async fn connect_to_all(&self, name: &str, purpose: SessionPurpose) -> Vec<ConnectResult<M>> {
         let began = Instant::now();
-        let numbered = async |(at, member): (usize, &M)| (at, ask(member, name, purpose).await);
+        let numbered = async |(at, host): (usize, &M)| (at, connect_if_primary(host, name, purpose).await);
         let mut asking: FuturesUnordered<_> = self.all.iter().enumerate().map(numbered).collect();
-        let mut answers: Vec<Option<Answer<M>>> = self.all.iter().map(|_| None).collect();
+        let mut results: Vec<Option<ConnectResult<M>>> = self.all.iter().map(|_| None).collect();
         let mut end = None;
-        while !matches!(answers[0], Some(Err(Trouble::Refused(_)))) {
+        while !matches!(results[0], Some(Err(LockError::Refused(_)))) {
             let next = match end {
                 Some(end) => timeout_at(end, asking.next()).await,
                 None => Ok(asking.next().await),
             };
-            let Ok(Some((at, answer))) = next else { break };
-            if answer.is_ok() {
-                end.get_or_insert(Instant::now() + began.elapsed().max(PATIENCE).min(self.ttl / 2));
+            let Ok(Some((at, result))) = next else { break };
+            if result.is_ok() {
+                end.get_or_insert(Instant::now() + began.elapsed().max(REQUEST_TIMEOUT).min(self.ttl / 2));
             }
-            answers[at] = Some(answer);
+            results[at] = Some(result);
         }
-        let silent = || Err(Trouble::Away("no answer".into()));
-        answers
+        let silent = || Err(LockError::Away("no answer".into()));
+        results
             .into_iter()
-            .map(|answer| answer.unwrap_or_else(silent))
+            .map(|result| result.unwrap_or_else(silent))
             .collect()
     }
 
-    fn choose(&self, answers: Vec<Answer<M>>) -> Found<M::Session> {
+    fn choose(&self, results: Vec<ConnectResult<M>>) -> SqlPrimaryOutcome<M::Session> {
         let mut found = Vec::new();
-        let mut said = Vec::new();
-        for (member, answer) in self.all.iter().zip(answers) {
-            match answer {
-                Ok(session) => found.push((member.shown(), session)),
+        let mut reasons = Vec::new();
+        for (host, result) in self.all.iter().zip(results) {
+            match result {
+                Ok(session) => found.push((host.shown(), session)),
                 // This may be the primary that other holders use.
-                Err(Trouble::Refused(why)) if found.is_empty() => {
-                    return Found::None(Trouble::Refused(format!("{}: {why}", member.shown())));
+                Err(LockError::Refused(why)) if found.is_empty() => {
+                    return SqlPrimaryOutcome::None(LockError::Refused(format!("{}: {why}", host.shown())));
                 }
-                Err(trouble) => said.push(format!("{}: {trouble}", member.shown())),
+                Err(error) => reasons.push(format!("{}: {error}", host.shown())),
             }
         }
-        if found.iter().any(|(_, one)| one.about().role == Role::Primary) {
-            found.retain(|(_, one)| one.about().role == Role::Primary);
+        if found
+            .iter()
+            .any(|(_, one)| one.server_info().role == SqlServerRole::Primary)
+        {
+            found.retain(|(_, one)| one.server_info().role == SqlServerRole::Primary);
         }
         let mut found = found.into_iter();
         let Some((first, session)) = found.next() else {
-            return Found::None(Trouble::Away(said.join("; ")));
+            return SqlPrimaryOutcome::None(LockError::Away(reasons.join("; ")));
         };
-        if let Some((second, _)) = found.find(|(_, other)| other.about().identity != session.about().identity)
+        if let Some((second, _)) =
+            found.find(|(_, other)| other.server_info().identity != session.server_info().identity)
         {
             let text = format!(
                 "{first} and {second} both take writes, and a lock on one excludes no holder on the other; make \
                 one of them a read-only replica, or name only one in the lock's URL"
             );
-            if !self.takes_first {
-                return Found::Several(Trouble::Away(text));
+            if !self.uses_first_primary {
+                return SqlPrimaryOutcome::Several(LockError::Away(text));
             }
             warn(&format!("{text}. The lock is on {first}"));
         }
-        Found::Primary(session)
+        SqlPrimaryOutcome::Primary(session)
     }
 }
 
-async fn ask<M: Member>(member: &M, name: &str, purpose: Purpose) -> Answer<M> {
-    let session = member.open(name, purpose).await?;
-    match session.about().role {
-        Role::Primary | Role::Reluctant => Ok(session),
-        Role::Replica(sign) => Err(Trouble::Away(format!(
+async fn connect_if_primary<M: SqlHost>(host: &M, name: &str, purpose: SessionPurpose) -> ConnectResult<M> {
+    let session = host.open(name, purpose).await?;
+    match session.server_info().role {
+        SqlServerRole::Primary | SqlServerRole::ReadOnlyByDefault => Ok(session),
+        SqlServerRole::Replica(sign) => Err(LockError::Away(format!(
             "this server is a replica ({sign}); locks are on the primary"
         ))),
     }
 }
 
 /// How often a waiter looks for a new primary. Each look is a login at each host.
-const LOOK_MIN: Duration = Duration::from_secs(5);
-const LOOK_MAX: Duration = Duration::from_secs(30);
+const PROBE_INTERVAL_MIN: Duration = Duration::from_secs(5);
+const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(30);

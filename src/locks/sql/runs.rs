@@ -1,16 +1,20 @@
 //! Keeps the record of each lock's runs in the table `fencegate_runs`.
 
-use super::Session;
-use super::statements::{Access, StatementError, clock};
-use super::tables::{RUNS, with_cure};
+use super::SqlLockSession;
+use super::statements::{StatementAccess, StatementError, clock};
+use super::tables::{RUNS, with_grant_hint};
 use crate::locks::RunsError;
 use crate::locks::runs::StoredRuns;
 
-pub(super) async fn load(session: &mut impl Session) -> Result<StoredRuns, RunsError> {
-    let (now, text) = match session.run(LOAD, Access::Read).await {
-        Ok(answer) => (answer.value(0).unwrap_or_default(), answer.value(1)),
+pub(super) async fn load(session: &mut impl SqlLockSession) -> Result<StoredRuns, RunsError> {
+    let (now, text) = match session.run(LOAD, StatementAccess::Read).await {
+        Ok(response) => (response.value(0).unwrap_or_default(), response.value(1)),
         Err(StatementError::MissingTable) => (clock(session).await?, None),
-        Err(error) => return Err(with_cure(error, session, Access::Read).await.into()),
+        Err(error) => {
+            return Err(with_grant_hint(error, session, StatementAccess::Read)
+                .await
+                .into());
+        }
     };
     Ok(StoredRuns {
         text,
@@ -19,7 +23,11 @@ pub(super) async fn load(session: &mut impl Session) -> Result<StoredRuns, RunsE
 }
 
 /// Does nothing if a holder with a higher token has written.
-pub(super) async fn save<S: Session>(session: &mut S, token: u64, text: &str) -> Result<(), RunsError> {
+pub(super) async fn save<S: SqlLockSession>(
+    session: &mut S,
+    token: u64,
+    text: &str,
+) -> Result<(), RunsError> {
     let text = S::literal(text);
     let statements = [
         format!(
@@ -27,7 +35,8 @@ pub(super) async fn save<S: Session>(session: &mut S, token: u64, text: &str) ->
         ),
         format!("INSERT INTO {{runs}} VALUES ({{key}}, {token}, {text}) {{unless_there}}"),
     ];
-    RUNS.write(session, &statements, Access::LocalWrite).await?;
+    RUNS.write(session, &statements, StatementAccess::LocalWrite)
+        .await?;
     Ok(())
 }
 

@@ -7,98 +7,98 @@ use std::future::pending;
 
 use tokio::time::sleep;
 
-use super::database::{self, Database};
-use super::{Member, Purpose, Session, TRY_MAX, lost, runs};
+use super::database::{self, LockDatabase};
+use super::{SessionPurpose, SqlHost, SqlLockSession, TRY_MAX, runs, session_lost};
 use crate::base::Moment;
-use crate::locks::holder::Holder;
-use crate::locks::obstacle::{Obstacle, Progress};
+use crate::locks::holder::LockHolder;
 use crate::locks::runs::StoredRuns;
-use crate::locks::{LockClient, Number, RunsError, Taken, Trouble};
+use crate::locks::wait_reason::{AcquireProgress, WaitReason};
+use crate::locks::{Grant, LockClient, LockError, LockToken, RunsError};
 
-pub(in crate::locks) struct SessionLock<M: Member> {
-    database: Database<M>,
-    state: State,
+pub(in crate::locks) struct SessionLock<M: SqlHost> {
+    database: LockDatabase<M>,
+    state: SessionLockState,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
+enum SessionLockState {
     Idle,
     /// The session has asked for the lock, and can't answer anything else.
-    Asks,
+    Acquiring,
     /// The client has given up its wait.
     GaveUp,
-    Holds,
+    Held,
     /// The session that had the lock has ended, and a new one may have taken its place.
     Cut,
 }
 
-impl<M: Member> SessionLock<M> {
-    pub(in crate::locks) fn new(database: Database<M>) -> SessionLock<M> {
+impl<M: SqlHost> SessionLock<M> {
+    pub(in crate::locks) fn new(database: LockDatabase<M>) -> SessionLock<M> {
         SessionLock {
             database,
-            state: State::Idle,
+            state: SessionLockState::Idle,
         }
     }
 
-    /// Like [`Database::ask`], but the session that has the lock stays, whatever becomes of the request.
-    async fn ask<T, E: From<Trouble>>(
+    /// Like [`LockDatabase::with_session`], but the session that has the lock stays, whatever becomes of the request.
+    async fn with_session<T, E: From<LockError>>(
         &mut self,
         request: impl AsyncFnOnce(&mut M::Session) -> Result<T, E>,
     ) -> Result<T, E> {
         match (self.state, &mut self.database.session) {
-            (State::Holds, Some(session)) if !session.is_cut() => return request(session).await,
-            (State::Holds, _) => self.state = State::Cut,
-            (State::Asks, _) => LockClient::release(self).await?,
-            (State::Idle | State::GaveUp | State::Cut, _) => {}
+            (SessionLockState::Held, Some(session)) if !session.is_cut() => return request(session).await,
+            (SessionLockState::Held, _) => self.state = SessionLockState::Cut,
+            (SessionLockState::Acquiring, _) => LockClient::release(self).await?,
+            (SessionLockState::Idle | SessionLockState::GaveUp | SessionLockState::Cut, _) => {}
         }
-        self.database.ask(request).await
+        self.database.with_session(request).await
     }
 
     fn holding_session(&self) -> Option<&M::Session> {
         let session = self.database.session.as_ref();
-        session.filter(|_| self.state == State::Holds)
+        session.filter(|_| self.state == SessionLockState::Held)
     }
 }
 
-impl<M: Member> LockClient for SessionLock<M> {
-    async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble> {
+impl<M: SqlHost> LockClient for SessionLock<M> {
+    async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         // A call that was dropped may have left a session that still waits.
         LockClient::release(self).await?;
         self.database.session = None;
-        self.state = State::Idle;
-        let connected = self.database.connect(Purpose::SessionLock).await?;
-        let identity = connected.about().identity.clone();
+        self.state = SessionLockState::Idle;
+        let connected = self.database.connect(SessionPurpose::SessionLock).await?;
+        let identity = connected.server_info().identity.clone();
         let session = self.database.session.insert(connected);
-        self.state = State::Asks;
-        let taken = tokio::select! {
+        self.state = SessionLockState::Acquiring;
+        let grant = tokio::select! {
             biased;
-            taken = session.take(wait, progress) => taken,
-            trouble = self.database.members.moved_from(&identity, &self.database.name), if wait => Err(trouble),
-            () = sleep(TRY_MAX), if !wait => Err(match progress.obstacle() {
-                Obstacle::NoAnswer => Trouble::Away(format!("no answer within {TRY_MAX:?}")),
-                _ => progress.trouble(),
+            grant = session.acquire(wait, progress) => grant,
+            error = self.database.hosts.until_primary_changes(&identity, &self.database.name), if wait => Err(error),
+            () = sleep(TRY_MAX), if !wait => Err(match progress.wait_reason() {
+                WaitReason::NoResponse => LockError::Away(format!("no answer within {TRY_MAX:?}")),
+                _ => progress.to_error(),
             }),
         };
-        if taken.is_err() {
+        if grant.is_err() {
             session.leave_queue().await;
         }
-        self.state = match taken {
-            Ok(Some(_)) => State::Holds,
-            Ok(None) | Err(_) => State::Idle,
+        self.state = match grant {
+            Ok(Some(_)) => SessionLockState::Held,
+            Ok(None) | Err(_) => SessionLockState::Idle,
         };
-        taken.inspect_err(|_| self.database.session = None)
+        grant.inspect_err(|_| self.database.session = None)
     }
 
-    async fn keep(&mut self) -> Result<Moment, Trouble> {
+    async fn renew(&mut self) -> Result<Moment, LockError> {
         // The lock lives in this session alone, so there is no other way to ask if the answer is late.
         match &mut self.database.session {
-            Some(session) if self.state == State::Holds => session.keep().await,
-            _ => Err(lost("its connection is closed")),
+            Some(session) if self.state == SessionLockState::Held => session.renew().await,
+            _ => Err(session_lost("its connection is closed")),
         }
     }
 
     fn is_cut(&self) -> bool {
-        self.state == State::Cut || self.holding_session().is_some_and(Session::is_cut)
+        self.state == SessionLockState::Cut || self.holding_session().is_some_and(SqlLockSession::is_cut)
     }
 
     async fn until_cut(&self) {
@@ -108,42 +108,42 @@ impl<M: Member> LockClient for SessionLock<M> {
         }
     }
 
-    async fn release(&mut self) -> Result<(), Trouble> {
+    async fn release(&mut self) -> Result<(), LockError> {
         let state = self.state;
         let Some(mut session) = self
             .database
             .session
-            .take_if(|_| !matches!(state, State::Idle | State::Cut))
+            .take_if(|_| !matches!(state, SessionLockState::Idle | SessionLockState::Cut))
         else {
             return Ok(());
         };
-        if state == State::Asks {
-            self.state = State::GaveUp;
+        if state == SessionLockState::Acquiring {
+            self.state = SessionLockState::GaveUp;
             session.leave_queue().await;
             return Ok(());
         }
-        self.state = State::Idle;
+        self.state = SessionLockState::Idle;
         session.release().await
     }
 
-    async fn holder(&mut self) -> Result<Option<Number>, Trouble> {
+    async fn holder(&mut self) -> Result<Option<LockToken>, LockError> {
         // The wait has shown that the lock is busy. Its number is not worth a slow login.
-        if std::mem::take(&mut self.database.is_slow) && self.state == State::GaveUp {
+        if std::mem::take(&mut self.database.is_slow) && self.state == SessionLockState::GaveUp {
             return Ok(None);
         }
-        self.ask(database::holder).await
+        self.with_session(database::holder).await
     }
 
-    async fn describe_holder(&mut self) -> Result<Option<Holder>, Trouble> {
-        self.ask(database::describe_holder).await
+    async fn describe_holder(&mut self) -> Result<Option<LockHolder>, LockError> {
+        self.with_session(database::describe_holder).await
     }
 
     async fn load_runs(&mut self) -> Result<StoredRuns, RunsError> {
-        self.ask(runs::load).await
+        self.with_session(runs::load).await
     }
 
     async fn save_runs(&mut self, token: u64, text: &str) -> Result<(), RunsError> {
-        self.ask(async |session| runs::save(session, token, text).await)
+        self.with_session(async |session| runs::save(session, token, text).await)
             .await
     }
 }

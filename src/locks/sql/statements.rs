@@ -1,5 +1,5 @@
 //! Statements that are written once for both databases. Each is one transaction, and needs nothing of its session, so
-//! it also works behind a pooler. A [`Session`] fills in these words:
+//! it also works behind a pooler. A [`SqlLockSession`] fills in these words:
 //!
 //! | word | meaning |
 //! | --- | --- |
@@ -16,13 +16,13 @@
 
 use std::str::FromStr;
 
-use super::Session;
-use crate::locks::obstacle::Obstacle;
-use crate::locks::{RunsError, Trouble};
+use super::SqlLockSession;
+use crate::locks::wait_reason::WaitReason;
+use crate::locks::{LockError, RunsError};
 
 /// What a statement needs of its transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::locks) enum Access {
+pub(in crate::locks) enum StatementAccess {
     Read,
     /// The commit waits for the synchronous replicas.
     Write,
@@ -32,7 +32,7 @@ pub(in crate::locks) enum Access {
 
 /// What a statement has given.
 #[derive(Default)]
-pub(in crate::locks) struct Answer {
+pub(in crate::locks) struct StatementOutput {
     pub(in crate::locks) rows: Vec<Vec<Option<String>>>,
     /// How many rows it has changed.
     pub(in crate::locks) changed: u64,
@@ -45,13 +45,13 @@ pub(in crate::locks) enum StatementError {
     #[error("{0}")]
     Denied(String),
     /// The statement has waited in vain for a table or a row.
-    #[error("{}", Obstacle::TableLocked)]
+    #[error("{}", WaitReason::TableLocked)]
     Blocked,
     #[error(transparent)]
-    Other(#[from] Trouble),
+    Other(#[from] LockError),
 }
 
-impl Answer {
+impl StatementOutput {
     /// A value of the first row. `None` if it is null, or if there is no row.
     pub(in crate::locks) fn value<T: FromStr>(&self, column: usize) -> Option<T> {
         self.rows.first()?.get(column)?.as_ref()?.parse().ok()
@@ -60,9 +60,9 @@ impl Answer {
 
 /// Runs the `UPDATE`, and the `INSERT` if that has changed no row. False if neither has.
 pub(super) async fn update_or_insert(
-    session: &mut impl Session,
+    session: &mut impl SqlLockSession,
     statements: &[String; 2],
-    access: Access,
+    access: StatementAccess,
 ) -> Result<bool, StatementError> {
     for statement in statements {
         if session.run(statement, access).await?.changed > 0 {
@@ -73,18 +73,18 @@ pub(super) async fn update_or_insert(
 }
 
 /// The server's clock, in microseconds.
-pub(super) async fn clock(session: &mut impl Session) -> Result<u64, StatementError> {
-    let answer = session.run("SELECT {now}", Access::Read).await?;
-    let now = answer.value(0);
-    Ok(now.ok_or_else(|| Trouble::Away("the server tells no time".into()))?)
+pub(super) async fn clock(session: &mut impl SqlLockSession) -> Result<u64, StatementError> {
+    let response = session.run("SELECT {now}", StatementAccess::Read).await?;
+    let now = response.value(0);
+    Ok(now.ok_or_else(|| LockError::Away("the server tells no time".into()))?)
 }
 
-impl From<StatementError> for Trouble {
-    fn from(error: StatementError) -> Trouble {
+impl From<StatementError> for LockError {
+    fn from(error: StatementError) -> LockError {
         match error {
-            StatementError::Other(trouble) => trouble,
-            StatementError::Denied(text) => Trouble::Refused(text),
-            StatementError::MissingTable | StatementError::Blocked => Trouble::Away(error.to_string()),
+            StatementError::Other(lock_error) => lock_error,
+            StatementError::Denied(text) => LockError::Refused(text),
+            StatementError::MissingTable | StatementError::Blocked => LockError::Away(error.to_string()),
         }
     }
 }
@@ -94,9 +94,9 @@ impl From<StatementError> for RunsError {
         match error {
             StatementError::Denied(text) => RunsError::Denied(text),
             StatementError::Blocked => {
-                Trouble::Away("another session blocks the table fencegate_runs".into()).into()
+                LockError::Away("another session blocks the table fencegate_runs".into()).into()
             }
-            other => RunsError::Trouble(other.into()),
+            other => RunsError::Service(other.into()),
         }
     }
 }

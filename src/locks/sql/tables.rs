@@ -1,27 +1,27 @@
 //! The tables beside `fencegate_locks`. Each has one row for each lock, and its first writer creates it.
 
-use super::Session;
-use super::statements::{Access, StatementError, update_or_insert};
+use super::SqlLockSession;
+use super::statements::{StatementAccess, StatementError, update_or_insert};
 
 /// The statement that creates it.
-pub(super) struct Table(&'static str);
+pub(super) struct SideTable(&'static str);
 
-pub(super) const LEASES: Table = Table(
+pub(super) const LEASES: SideTable = SideTable(
     "CREATE TABLE IF NOT EXISTS {leases} ({key_column} {key_type} PRIMARY KEY, token BIGINT NOT NULL, \
      holder VARCHAR(32) NOT NULL, expires BIGINT NOT NULL){engine}",
 );
-pub(super) const RUNS: Table = Table(
+pub(super) const RUNS: SideTable = SideTable(
     "CREATE TABLE IF NOT EXISTS {runs} ({key_column} {key_type} PRIMARY KEY, token BIGINT NOT NULL, \
      runs TEXT NOT NULL){engine}",
 );
 
-impl Table {
+impl SideTable {
     /// Like [`update_or_insert`], and creates the table if it is missing.
     pub(super) async fn write(
         &self,
-        session: &mut impl Session,
+        session: &mut impl SqlLockSession,
         statements: &[String; 2],
-        access: Access,
+        access: StatementAccess,
     ) -> Result<bool, StatementError> {
         let mut written = update_or_insert(session, statements, access).await;
         if let Err(StatementError::MissingTable) = written {
@@ -33,20 +33,20 @@ impl Table {
             }
         }
         match written {
-            Err(error) => Err(with_cure(error, session, Access::Write).await),
+            Err(error) => Err(with_grant_hint(error, session, StatementAccess::Write).await),
             written => written,
         }
     }
 }
 
-pub(super) async fn with_cure(
+pub(super) async fn with_grant_hint(
     error: StatementError,
-    session: &mut impl Session,
-    access: Access,
+    session: &mut impl SqlLockSession,
+    access: StatementAccess,
 ) -> StatementError {
     match error {
         StatementError::Denied(what) => {
-            StatementError::Denied(format!("{what}; {}", cure(session, access).await))
+            StatementError::Denied(format!("{what}; {}", grant_hint(session, access).await))
         }
         other => other,
     }
@@ -54,12 +54,15 @@ pub(super) async fn with_cure(
 
 /// The statements that give this user all three tables, so that an administrator is needed only once. They end the
 /// text, and can be pasted as they are.
-pub(in crate::locks) async fn cure(session: &mut impl Session, access: Access) -> String {
-    let answer = session.run("SELECT {own_user}", Access::Read).await;
-    let user: Option<String> = answer.ok().and_then(|answer| answer.value(0));
+pub(in crate::locks) async fn grant_hint(
+    session: &mut impl SqlLockSession,
+    access: StatementAccess,
+) -> String {
+    let response = session.run("SELECT {own_user}", StatementAccess::Read).await;
+    let user: Option<String> = response.ok().and_then(|response| response.value(0));
     let rights = match access {
-        Access::Read => "SELECT",
-        Access::Write | Access::LocalWrite => "SELECT, INSERT, UPDATE",
+        StatementAccess::Read => "SELECT",
+        StatementAccess::Write | StatementAccess::LocalWrite => "SELECT, INSERT, UPDATE",
     };
     let grants =
         ["{locks}", "{leases}", "{runs}"].map(|table| format!("GRANT {rights} ON {table} TO {{user}};"));

@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use zookeeper_client::{Client, Error};
 
-use super::contender::Contender;
-use super::link::Link;
+use super::connection::ZookeeperConnection;
 use super::queue::{MARKERS, line_of, split};
-use super::{Ensemble, folder, trouble_of};
+use super::queue_entry::ZookeeperQueueEntry;
+use super::{ZookeeperEnsemble, parent_nodes, to_lock_error};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
-use crate::locks::barrier::{BarrierClient, Round, Seen};
-use crate::locks::obstacle::Progress;
-use crate::locks::{ASK_AGAIN, LockClient, Number, Taken, Trouble};
+use crate::locks::barrier::{BarrierClient, BarrierRound, BarrierSnapshot};
+use crate::locks::wait_reason::AcquireProgress;
+use crate::locks::{Grant, LockClient, LockError, LockToken, POLL_INTERVAL};
 
 pub(super) struct ZookeeperBarrier {
-    contender: Contender,
+    entry: ZookeeperQueueEntry,
     /// The path of the round's node.
     round: String,
     /// The place, and the moment from which on its lease lasts.
@@ -26,44 +26,49 @@ pub(super) struct ZookeeperBarrier {
 }
 
 impl ZookeeperBarrier {
-    pub(super) fn new(ensemble: Ensemble, name: &str, parties: usize, ttl: Duration) -> ZookeeperBarrier {
+    pub(super) fn new(
+        ensemble: ZookeeperEnsemble,
+        name: &str,
+        parties: usize,
+        ttl: Duration,
+    ) -> ZookeeperBarrier {
         // Apart from barriers of the same name for another number of parties.
         let path = format!("{}/{parties}", ensemble.path_of(name));
         ZookeeperBarrier {
             round: format!("{path}-round"),
-            contender: Contender::new(ensemble, path, &MARKERS[..1], ttl),
+            entry: ZookeeperQueueEntry::new(ensemble, path, &MARKERS[..1], ttl),
             lease: None,
         }
     }
 
-    async fn read(&self, client: &Client) -> Result<Seen, Error> {
+    async fn read(&self, client: &Client) -> Result<BarrierSnapshot, Error> {
         // The places are read after the round: a member without a place has then left.
         let round = client.get_data(&self.round);
-        let places = client.list_children(&self.contender.path);
+        let entries = client.list_children(&self.entry.path);
         let (members, stat) = round.await?;
-        let places = match places.await {
+        let entries = match entries.await {
             Err(Error::NoNode) => Vec::new(),
-            places => line_of(&places?),
+            entries => line_of(&entries?),
         };
         let members: Vec<String> = String::from_utf8_lossy(&members)
             .lines()
             .map(str::to_owned)
             .collect();
-        Ok(Seen {
+        Ok(BarrierSnapshot {
             revision: stat.version.into(),
-            round: (!members.is_empty()).then_some(Round {
-                number: stat.mzxid.unsigned_abs(),
+            round: (!members.is_empty()).then_some(BarrierRound {
+                token: stat.mzxid.unsigned_abs(),
                 members,
             }),
-            places,
+            entries,
         })
     }
 
     /// Writes the node of the round, unless another party was faster.
-    async fn write_round(&mut self, seen: &Seen, members: &str) -> Result<(), Trouble> {
-        let session = self.contender.session().await?;
-        let version = i32::try_from(seen.revision).ok();
-        let write = async |link: &Link| match link
+    async fn write_round(&mut self, snapshot: &BarrierSnapshot, members: &str) -> Result<(), LockError> {
+        let session = self.entry.session().await?;
+        let version = i32::try_from(snapshot.revision).ok();
+        let write = async |connection: &ZookeeperConnection| match connection
             .client
             .set_data(&self.round, members.as_bytes(), version)
             .await
@@ -71,17 +76,17 @@ impl ZookeeperBarrier {
             Err(Error::BadVersion) => Ok(()),
             written => written.map(drop),
         };
-        session.ask(&self.round, write).await
+        session.call(&self.round, write).await
     }
 }
 
 impl BarrierClient for ZookeeperBarrier {
-    async fn place(&mut self) -> Result<(String, Moment), Trouble> {
-        let session = self.contender.session().await?;
-        let Some(node) = self.contender.enter(&session).await? else {
-            return Err(trouble_of(&Error::NoChildrenForEphemerals, &self.contender.path));
+    async fn ensure_entry(&mut self) -> Result<(String, Moment), LockError> {
+        let session = self.entry.session().await?;
+        let Some(node) = self.entry.enter(&session).await? else {
+            return Err(to_lock_error(&Error::NoChildrenForEphemerals, &self.entry.path));
         };
-        let is_fresh = |from: Moment| boot_now().since(from) < self.contender.ttl / 4;
+        let is_fresh = |from: Moment| boot_now().since(from) < self.entry.ttl / 4;
         if let Some(lease) = self
             .lease
             .clone()
@@ -89,67 +94,69 @@ impl BarrierClient for ZookeeperBarrier {
         {
             return Ok(lease);
         }
-        let from = self.contender.begin_lease().await;
-        if let Err(Trouble::Lost(_)) = from {
-            self.contender.forget();
+        let from = self.entry.begin_lease().await;
+        if let Err(LockError::Lost(_)) = from {
+            self.entry.forget();
         }
         Ok(self.lease.insert((node, from?)).clone())
     }
 
-    fn forget_place(&mut self) {
-        self.contender.forget();
+    fn forget_entry(&mut self) {
+        self.entry.forget();
     }
 
-    async fn look(&mut self) -> Result<Seen, Trouble> {
-        let session = self.contender.session().await?;
-        let read = async |link: &Link| self.read(&link.client).await;
-        let mut seen = match session.ask(&self.round, read).await {
-            Err(Trouble::Lost(_)) => {
-                let has_login = self.contender.has_login();
-                let make =
-                    async |link: &Link| folder::make_lasting(&link.client, &self.round, has_login).await;
-                session.ask(&self.round, make).await?;
-                session.ask(&self.round, read).await?
+    async fn read_snapshot(&mut self) -> Result<BarrierSnapshot, LockError> {
+        let session = self.entry.session().await?;
+        let read = async |connection: &ZookeeperConnection| self.read(&connection.client).await;
+        let mut snapshot = match session.call(&self.round, read).await {
+            Err(LockError::Lost(_)) => {
+                let has_login = self.entry.has_login();
+                let make = async |connection: &ZookeeperConnection| {
+                    parent_nodes::create_persistent(&connection.client, &self.round, has_login).await
+                };
+                session.call(&self.round, make).await?;
+                session.call(&self.round, read).await?
             }
-            seen => seen?,
+            snapshot => snapshot?,
         };
-        self.contender.tidy(&session, &seen.places).await?;
+        self.entry.remove_duplicates(&session, &snapshot.entries).await?;
         // A party counts once, even if a repeated request has given it a second node.
         let mut parties = HashSet::new();
-        seen.places
+        snapshot
+            .entries
             .retain(|node| parties.insert(split(node).map(|(party, _)| party.to_owned())));
-        Ok(seen)
+        Ok(snapshot)
     }
 
-    async fn open(&mut self, seen: &Seen, members: &[String]) -> Result<(), Trouble> {
-        self.write_round(seen, &members.join("\n")).await
+    async fn open_round(&mut self, snapshot: &BarrierSnapshot, members: &[String]) -> Result<(), LockError> {
+        self.write_round(snapshot, &members.join("\n")).await
     }
 
-    async fn close(&mut self, seen: &Seen) -> Result<(), Trouble> {
-        self.write_round(seen, "").await
+    async fn close_round(&mut self, snapshot: &BarrierSnapshot) -> Result<(), LockError> {
+        self.write_round(snapshot, "").await
     }
 
-    async fn wait(&mut self, _seen: &Seen) -> Result<(), Trouble> {
-        tokio::time::sleep(ASK_AGAIN / 2).await;
+    async fn wait_for_change(&mut self, _snapshot: &BarrierSnapshot) -> Result<(), LockError> {
+        tokio::time::sleep(POLL_INTERVAL / 2).await;
         Ok(())
     }
 }
 
 /// The barrier itself takes the round and tells its number.
 impl LockClient for ZookeeperBarrier {
-    async fn take(&mut self, _wait: bool, _: &Progress) -> Result<Option<Taken>, Trouble> {
+    async fn acquire(&mut self, _wait: bool, _: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         Ok(None)
     }
 
-    async fn keep(&mut self) -> Result<Moment, Trouble> {
-        self.contender.keep().await
+    async fn renew(&mut self) -> Result<Moment, LockError> {
+        self.entry.renew().await
     }
 
-    async fn release(&mut self) -> Result<(), Trouble> {
-        self.contender.leave().await
+    async fn release(&mut self) -> Result<(), LockError> {
+        self.entry.leave().await
     }
 
-    async fn holder(&mut self) -> Result<Option<Number>, Trouble> {
+    async fn holder(&mut self) -> Result<Option<LockToken>, LockError> {
         Ok(None)
     }
 }

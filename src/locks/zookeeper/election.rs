@@ -9,61 +9,61 @@ use std::rc::Rc;
 use futures_util::future::try_join_all;
 use tokio::time::{sleep, timeout};
 
-use super::events::{Event, Events};
-use super::link::Link;
-use super::listing::{Listing, complete};
+use super::connection::ZookeeperConnection;
+use super::events::{ContenderEvent, ContenderEvents};
+use super::listing::{ElectionListing, complete};
 use super::queue::split;
-use super::session::{Pace, Session, Sessions};
-use super::{Ensemble, ZookeeperUrlError, is_node_name};
+use super::session::{SessionOpener, SessionTiming, ZookeeperSession};
+use super::{ZookeeperEnsemble, ZookeeperUrlError, is_node_name};
+use crate::locks::election_queue::{ElectionEntry, ElectionQueue};
+use crate::locks::hedging::{REQUEST_TIMEOUT, within};
 use crate::locks::observer::QUIET_MAX;
-use crate::locks::servers::{PATIENCE, within};
-use crate::locks::succession::{Record, Succession};
-use crate::locks::{ASK_AGAIN, Candidacy, Doing, Election, Identity, Trouble};
+use crate::locks::{BoxFuture, Candidacy, ElectionFollower, IdentityPattern, LockError, POLL_INTERVAL};
 
 pub(super) struct ZookeeperElection {
-    sessions: Sessions,
+    sessions: SessionOpener,
     path: String,
-    succession: Succession,
-    /// The last one. `succession` may be ahead of it.
-    listing: Listing,
-    /// `succession` has had all contenders below this place.
-    next_place: u64,
+    queue: ElectionQueue,
+    /// The last one. `queue` may be ahead of it.
+    listing: ElectionListing,
+    /// `queue` has had all contenders below this place.
+    next_position: u64,
     /// `None` if events may have been missed.
-    events: Option<Events>,
+    events: Option<ContenderEvents>,
     /// The identity of each of kazoo's `Lock` objects. All its nodes have the same random start.
     kazoo_locks: HashMap<String, String>,
 }
 
-impl Election for ZookeeperElection {
-    fn begin(&mut self) -> Doing<'_, ()> {
+impl ElectionFollower for ZookeeperElection {
+    fn begin(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             let session = self.session().await?;
             let (events, listing, records) = self.read_all(&session).await.map_err(not_lost)?;
-            self.succession.begin(records);
-            self.go_on(events, listing);
+            self.queue.begin(records);
+            self.continue_from(events, listing);
             Ok(())
         })
     }
 
-    fn ask(&mut self) -> Doing<'_, Candidacy> {
+    fn candidacy(&mut self) -> BoxFuture<'_, Candidacy> {
         Box::pin(async {
-            if !matches!(self.succession.candidacy(), Candidacy::Out(_)) {
-                match self.look().await {
+            if !matches!(self.queue.candidacy(), Candidacy::Ended(_)) {
+                match self.refresh().await {
                     // After a pause of this process, the first question only finds that the connection has ended.
-                    Err(_) if self.sessions.drop_if_cut() => self.look().await,
-                    looked => looked,
+                    Err(_) if self.sessions.drop_if_cut() => self.refresh().await,
+                    refreshed => refreshed,
                 }
                 .map_err(not_lost)?;
             }
-            Ok(self.succession.candidacy().clone())
+            Ok(self.queue.candidacy().clone())
         })
     }
 
-    fn changed(&mut self) -> Doing<'_, ()> {
+    fn changed(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             match self.events {
                 Some(_) => drop(timeout(QUIET_MAX, self.receive()).await),
-                None => sleep(ASK_AGAIN / 2).await,
+                None => sleep(POLL_INTERVAL / 2).await,
             }
             Ok(())
         })
@@ -72,30 +72,30 @@ impl Election for ZookeeperElection {
 
 impl ZookeeperElection {
     pub(super) fn new(
-        ensemble: Ensemble,
+        ensemble: ZookeeperEnsemble,
         name: &str,
-        identity: Identity,
+        identity: IdentityPattern,
     ) -> Result<ZookeeperElection, ZookeeperUrlError> {
         if !name.trim_matches('/').split('/').all(is_node_name) {
             return Err(ZookeeperUrlError::ElectionPath);
         }
         Ok(ZookeeperElection {
             path: ensemble.path_of(name),
-            sessions: Sessions::new(ensemble, Pace::READER),
-            succession: Succession::new(identity),
-            listing: Listing::default(),
-            next_place: 0,
+            sessions: SessionOpener::new(ensemble, SessionTiming::READER),
+            queue: ElectionQueue::new(identity),
+            listing: ElectionListing::default(),
+            next_position: 0,
             events: None,
             kazoo_locks: HashMap::new(),
         })
     }
 
-    async fn session(&mut self) -> Result<Rc<Session>, Trouble> {
+    async fn session(&mut self) -> Result<Rc<ZookeeperSession>, LockError> {
         self.sessions.drop_if_cut();
         self.sessions.open().await
     }
 
-    async fn look(&mut self) -> Result<(), Trouble> {
+    async fn refresh(&mut self) -> Result<(), LockError> {
         let session = self.session().await?;
         if self.events.is_some() && self.catch_up(&session).await? {
             return Ok(());
@@ -103,30 +103,43 @@ impl ZookeeperElection {
         self.events = None;
         let (events, listing, records) = self.read_all(&session).await?;
         if listing.is_behind(&self.listing) {
-            self.succession.go_back();
+            self.queue.record_rollback();
         }
-        let unseen = listing.first_unseen(&self.listing, self.next_place);
-        self.succession.see(records, unseen);
-        self.go_on(events, listing);
+        let unseen = listing.first_unseen(&self.listing, self.next_position);
+        self.queue.update(records, unseen);
+        self.continue_from(events, listing);
         Ok(())
     }
 
     /// Takes all events up to now. `false` if some may be missing.
-    async fn catch_up(&mut self, session: &Session) -> Result<bool, Trouble> {
-        let read = async |link: &Link| Ok((link.opened_at, Listing::read(&link.client, &self.path).await?));
-        let (link, listing) = session.ask(&self.path, read).await?;
-        let Some(events) = self.events.as_mut().filter(|events| events.link == link) else {
+    async fn catch_up(&mut self, session: &ZookeeperSession) -> Result<bool, LockError> {
+        let read = async |connected_at: &ZookeeperConnection| {
+            Ok((
+                connected_at.opened_at,
+                ElectionListing::read(&connected_at.client, &self.path).await?,
+            ))
+        };
+        let (connected_at, listing) = session.call(&self.path, read).await?;
+        let Some(events) = self
+            .events
+            .as_mut()
+            .filter(|events| events.connected_at == connected_at)
+        else {
             return Ok(false);
         };
-        let mark = events.mark();
+        let marker = events.marker();
         let mut gone = Vec::new();
         let mut is_emptied = false;
         loop {
-            match within(PATIENCE, async { Ok::<_, Trouble>(self.receive().await) }).await? {
+            match within(REQUEST_TIMEOUT, async {
+                Ok::<_, LockError>(self.receive().await)
+            })
+            .await?
+            {
                 None => return Ok(false),
-                Some(Event::Mark(reached)) if reached == mark => break,
-                Some(Event::Gone(name)) => gone.push(name),
-                Some(Event::Emptied) => is_emptied = true,
+                Some(ContenderEvent::Marker(reached)) if reached == marker => break,
+                Some(ContenderEvent::Deleted(name)) => gone.push(name),
+                Some(ContenderEvent::Emptied) => is_emptied = true,
                 Some(_) => {}
             }
         }
@@ -135,69 +148,76 @@ impl ZookeeperElection {
             if !self.agrees_with(&listing, &gone) {
                 return Ok(false);
             }
-            self.next_place = self.next_place.max(listing.next_place());
+            self.next_position = self.next_position.max(listing.next_position());
         }
         self.listing = listing;
         Ok(true)
     }
 
     /// Newer servers send no events about nodes that the client may not read.
-    fn agrees_with(&self, listing: &Listing, gone: &[String]) -> bool {
-        let is_listed = |known: &Record| listing.records.iter().any(|listed| listed.name == known.name);
-        let is_known = |listed: &Record| self.succession.records().any(|known| known.name == listed.name);
-        (self.succession.records()).all(|known| known.place >= listing.next_place() || is_listed(known))
+    fn agrees_with(&self, listing: &ElectionListing, gone: &[String]) -> bool {
+        let is_listed =
+            |known: &ElectionEntry| listing.records.iter().any(|listed| listed.name == known.name);
+        let is_known = |listed: &ElectionEntry| self.queue.entries().any(|known| known.name == listed.name);
+        (self.queue.entries()).all(|known| known.position >= listing.next_position() || is_listed(known))
             && (listing.records.iter()).all(|listed| is_known(listed) || gone.contains(&listed.name))
     }
 
     /// Begins a watch, and then reads all contenders.
-    async fn read_all(&mut self, session: &Session) -> Result<(Events, Listing, Vec<Record>), Trouble> {
+    async fn read_all(
+        &mut self,
+        session: &ZookeeperSession,
+    ) -> Result<(ContenderEvents, ElectionListing, Vec<ElectionEntry>), LockError> {
         let path = &self.path;
         // A member that is cut off would show an old state, which looks like a restored one.
         session
-            .ask(path, async |link: &Link| link.catch_up().await)
+            .call(path, async |connected_at: &ZookeeperConnection| {
+                connected_at.catch_up().await
+            })
             .await?;
-        let read = async |link: &Link| {
-            let events = Events::watch(link, path).await?;
-            let listing = Listing::read(&link.client, path).await?;
+        let read = async |connected_at: &ZookeeperConnection| {
+            let events = ContenderEvents::watch(connected_at, path).await?;
+            let listing = ElectionListing::read(&connected_at.client, path).await?;
             let records = listing.records.iter().cloned();
-            let records = try_join_all(records.map(|record| complete(&link.client, path, record))).await?;
+            let records =
+                try_join_all(records.map(|record| complete(&connected_at.client, path, record))).await?;
             Ok((events, listing, records))
         };
-        let (events, listing, records) = session.ask(path, read).await?;
+        let (events, listing, records) = session.call(path, read).await?;
         let records = records.into_iter().map(|record| self.recognize(record));
         Ok((events, listing, records.collect()))
     }
 
-    fn go_on(&mut self, events: Events, listing: Listing) {
-        (self.next_place, self.listing, self.events) = (listing.next_place(), listing, Some(events));
+    fn continue_from(&mut self, events: ContenderEvents, listing: ElectionListing) {
+        (self.next_position, self.listing, self.events) = (listing.next_position(), listing, Some(events));
     }
 
     /// Waits for the next event, and applies it. `None` if events may be missing from now on.
-    async fn receive(&mut self) -> Option<Event> {
+    async fn receive(&mut self) -> Option<ContenderEvent> {
         let event = self.events.as_mut()?.next().await;
-        let is_known = |record: &Record| self.succession.records().any(|known| known.name == record.name);
+        let is_known = |record: &ElectionEntry| self.queue.entries().any(|known| known.name == record.name);
         match &event {
             None => self.events = None,
             // The first events of a watch can be older than the first listing.
-            Some(Event::Made(record)) if record.place >= self.next_place => {
-                self.next_place = record.place + 1;
+            Some(ContenderEvent::Created(record)) if record.position >= self.next_position => {
+                self.next_position = record.position + 1;
                 let record = self.recognize(record.clone());
-                self.succession.put(record);
+                self.queue.put(record);
             }
-            Some(Event::Made(record) | Event::Written(record))
-                if record.number.is_some() && is_known(record) =>
+            Some(ContenderEvent::Created(record) | ContenderEvent::Written(record))
+                if record.token.is_some() && is_known(record) =>
             {
-                self.succession.put(record.clone());
+                self.queue.put(record.clone());
             }
-            Some(Event::Gone(name)) => self.succession.remove(name),
-            Some(Event::Emptied) => self.next_place = 0,
+            Some(ContenderEvent::Deleted(name)) => self.queue.remove(name),
+            Some(ContenderEvent::Emptied) => self.next_position = 0,
             Some(_) => {}
         }
         event
     }
 
     /// Gives a node of kazoo that was gone too soon the identity of an earlier node of the same `Lock`.
-    fn recognize(&mut self, mut record: Record) -> Record {
+    fn recognize(&mut self, mut record: ElectionEntry) -> ElectionEntry {
         let start = split(&record.name).and_then(|(start, _)| start.strip_suffix("__lock__"));
         let is_random =
             |start: &&str| start.len() == 32 && start.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -217,9 +237,9 @@ impl ZookeeperElection {
 }
 
 /// The end of this client's session says nothing about the process.
-fn not_lost(trouble: Trouble) -> Trouble {
-    match trouble {
-        Trouble::Lost(text) => Trouble::Away(text),
+fn not_lost(error: LockError) -> LockError {
+    match error {
+        LockError::Lost(text) => LockError::Away(text),
         other => other,
     }
 }

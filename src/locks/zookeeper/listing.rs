@@ -7,28 +7,28 @@ use futures_util::future::join_all;
 use zookeeper_client::{Client, Error, Stat};
 
 use super::queue::split;
-use super::trouble_of;
+use super::to_lock_error;
 use crate::clients::warnings::warn;
-use crate::locks::succession::Record;
+use crate::locks::election_queue::ElectionEntry;
 
 #[derive(Default, Debug)]
-pub(super) struct Listing {
+pub(super) struct ElectionListing {
     /// The nodes from the root down to the election's own.
-    levels: Vec<Level>,
+    levels: Vec<PathLevel>,
     /// The contenders, not yet read.
-    pub(super) records: Vec<Record>,
+    pub(super) records: Vec<ElectionEntry>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Level {
+enum PathLevel {
     Absent,
     /// This client may not read it.
     Hidden,
-    Node(Counts),
+    Node(NodeCounters),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Counts {
+struct NodeCounters {
     czxid: i64,
     /// The last change of its children.
     pzxid: i64,
@@ -36,10 +36,10 @@ struct Counts {
     made: u64,
 }
 
-impl Listing {
+impl ElectionListing {
     /// Takes one round trip. The member first catches up with its leader. That leader may have been replaced, but a
     /// check through the quorum would add an entry to ZooKeeper's log for each request of a waiting process.
-    pub(super) async fn read(client: &Client, path: &str) -> Result<Listing, Error> {
+    pub(super) async fn read(client: &Client, path: &str) -> Result<ElectionListing, Error> {
         // Each request is sent when it is made, and the answers keep that order.
         let synced = client.sync("/");
         let parents = path.match_indices('/').map(|(at, _)| &path[..at.max(1)]);
@@ -51,54 +51,61 @@ impl Listing {
             Err(Error::NoNode) => (Vec::new(), None),
             Err(error) => return Err(error),
         };
-        let levels = parents.await.into_iter().chain([Ok(own)]).map(Level::of);
-        Ok(Listing {
+        let levels = parents.await.into_iter().chain([Ok(own)]).map(PathLevel::of);
+        Ok(ElectionListing {
             levels: levels.collect::<Result<_, _>>()?,
             records: names.iter().filter_map(|name| contender(name)).collect(),
         })
     }
 
     /// The sequence number of the next child.
-    pub(super) fn next_place(&self) -> u64 {
+    pub(super) fn next_position(&self) -> u64 {
         match self.levels.last() {
-            Some(Level::Node(own)) => own.made,
+            Some(PathLevel::Node(own)) => own.made,
             _ => 0,
         }
     }
 
     /// Whether ZooKeeper has lost changes that it had shown `before`.
-    pub(super) fn is_behind(&self, before: &Listing) -> bool {
+    pub(super) fn is_behind(&self, before: &ElectionListing) -> bool {
         let mut pairs = self.levels.iter().zip(&before.levels);
-        pairs.any(|pair| matches!(pair, (Level::Node(now), Level::Node(then)) if now.pzxid < then.pzxid))
+        pairs.any(
+            |pair| matches!(pair, (PathLevel::Node(now), PathLevel::Node(then)) if now.pzxid < then.pzxid),
+        )
     }
 
     /// The lowest place of a contender that may have come and gone since `before`. The places below `next` are known.
-    pub(super) fn first_unseen(&self, before: &Listing, next: u64) -> Option<u64> {
+    pub(super) fn first_unseen(&self, before: &ElectionListing, next: u64) -> Option<u64> {
         if !self.continues(before) {
             return Some(0);
         }
-        (next..self.next_place()).find(|place| self.records.iter().all(|record| record.place != *place))
+        (next..self.next_position())
+            .find(|position| self.records.iter().all(|record| record.position != *position))
     }
 
     /// Whether the election's node was not deleted since `before`, which would have erased its count. If it didn't
     /// exist then, the counts of its parents must show that it was made once at most.
-    fn continues(&self, before: &Listing) -> bool {
-        let Some(top) = before.levels.iter().rposition(|level| *level != Level::Absent) else {
+    fn continues(&self, before: &ElectionListing) -> bool {
+        let Some(top) = before
+            .levels
+            .iter()
+            .rposition(|level| *level != PathLevel::Absent)
+        else {
             return false;
         };
         let mut made = match (before.levels[top], self.levels[top]) {
-            (Level::Node(then), Level::Node(now)) if then.czxid == now.czxid => then.made,
+            (PathLevel::Node(then), PathLevel::Node(now)) if then.czxid == now.czxid => then.made,
             _ => return false,
         };
         for pair in self.levels[top..].windows(2) {
             match pair {
-                [Level::Node(parent), Level::Node(child)]
+                [PathLevel::Node(parent), PathLevel::Node(child)]
                     if parent.made == made + 1 && child.czxid <= parent.pzxid =>
                 {
                     made = 0;
                 }
-                [Level::Node(parent), Level::Absent] if parent.made == made => {
-                    return self.levels.last() == Some(&Level::Absent);
+                [PathLevel::Node(parent), PathLevel::Absent] if parent.made == made => {
+                    return self.levels.last() == Some(&PathLevel::Absent);
                 }
                 _ => return false,
             }
@@ -107,45 +114,49 @@ impl Listing {
     }
 }
 
-impl Level {
-    fn of(stat: Result<Option<Stat>, Error>) -> Result<Level, Error> {
+impl PathLevel {
+    fn of(stat: Result<Option<Stat>, Error>) -> Result<PathLevel, Error> {
         Ok(match stat {
-            Ok(Some(stat)) => Level::Node(Counts {
+            Ok(Some(stat)) => PathLevel::Node(NodeCounters {
                 czxid: stat.czxid,
                 pzxid: stat.pzxid,
                 // `cversion` counts both the making and the deletion of a child.
                 made: u64::from(stat.cversion.wrapping_add(stat.num_children).cast_unsigned() / 2),
             }),
-            Ok(None) => Level::Absent,
-            Err(Error::NoAuth) => Level::Hidden,
+            Ok(None) => PathLevel::Absent,
+            Err(Error::NoAuth) => PathLevel::Hidden,
             Err(error) => return Err(error),
         })
     }
 }
 
 /// What a child's name tells. `None` if it is no contender.
-pub(super) fn contender(name: &str) -> Option<Record> {
-    let (start, place) = split(name).filter(|_| !name.contains('/'))?;
-    Some(Record {
-        place,
+pub(super) fn contender(name: &str) -> Option<ElectionEntry> {
+    let (start, position) = split(name).filter(|_| !name.contains('/'))?;
+    Some(ElectionEntry {
+        position,
         name: name.to_owned(),
         recipe: RECIPES.iter().position(|end| start.ends_with(end))?,
-        number: None,
+        token: None,
         identity: None,
         is_rewritten: false,
     })
 }
 
 /// Adds the number and the identity, unless the node is gone or private.
-pub(super) async fn complete(client: &Client, path: &str, mut record: Record) -> Result<Record, Error> {
+pub(super) async fn complete(
+    client: &Client,
+    path: &str,
+    mut record: ElectionEntry,
+) -> Result<ElectionEntry, Error> {
     match client.get_data(&format!("{path}/{}", record.name)).await {
         Ok((data, stat)) => {
-            record.number = Some(stat.czxid.unsigned_abs());
+            record.token = Some(stat.czxid.unsigned_abs());
             record.identity = Some(String::from_utf8_lossy(&data).into_owned());
             record.is_rewritten = stat.version != 0;
         }
         Err(Error::NoNode) => {}
-        Err(error @ Error::NoAuth) => warn(&trouble_of(&error, &format!("{path}/*")).to_string()),
+        Err(error @ Error::NoAuth) => warn(&to_lock_error(&error, &format!("{path}/*")).to_string()),
         Err(error) => return Err(error),
     }
     Ok(record)
@@ -157,16 +168,16 @@ const RECIPES: [&str; 4] = ["latch-", "lock-", "__lock__", "__rlock__"];
 
 #[cfg(test)]
 mod tests {
-    use super::Level::{Absent, Hidden};
-    use super::{Counts, Level, Listing, contender};
+    use super::PathLevel::{Absent, Hidden};
+    use super::{ElectionListing, NodeCounters, PathLevel, contender};
 
-    fn node(czxid: i64, pzxid: i64, made: u64) -> Level {
-        Level::Node(Counts { czxid, pzxid, made })
+    fn node(czxid: i64, pzxid: i64, made: u64) -> PathLevel {
+        PathLevel::Node(NodeCounters { czxid, pzxid, made })
     }
 
-    fn listing(levels: &[Level], places: &[u64]) -> Listing {
-        let record = |place: &u64| contender(&format!("_c_a-latch-{place:010}")).unwrap();
-        Listing {
+    fn listing(levels: &[PathLevel], places: &[u64]) -> ElectionListing {
+        let record = |position: &u64| contender(&format!("_c_a-latch-{position:010}")).unwrap();
+        ElectionListing {
             levels: levels.to_vec(),
             records: places.iter().map(record).collect(),
         }

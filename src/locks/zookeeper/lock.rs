@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::Ensemble;
-use super::contender::Contender;
-use super::link::Link;
-use super::queue::{Kind, MARKERS, Queue, Turn};
-use super::session::Session;
+use super::ZookeeperEnsemble;
+use super::connection::ZookeeperConnection;
+use super::queue::{ForeignNodeKind, LockQueue, MARKERS, QueuePosition};
+use super::queue_entry::ZookeeperQueueEntry;
+use super::session::ZookeeperSession;
 use crate::base::Moment;
 use crate::clients::warnings::warn;
-use crate::locks::holder::{Holder, Start};
-use crate::locks::obstacle::{Obstacle, Progress};
-use crate::locks::servers::PATIENCE;
-use crate::locks::{ASK_AGAIN, LockClient, LockState, Number, Taken, Trouble};
+use crate::locks::hedging::REQUEST_TIMEOUT;
+use crate::locks::holder::{HolderSince, LockHolder};
+use crate::locks::wait_reason::{AcquireProgress, WaitReason};
+use crate::locks::{Grant, LockClient, LockError, LockState, LockToken, POLL_INTERVAL};
 
 pub(super) struct ZookeeperLock {
-    contender: Contender,
+    entry: ZookeeperQueueEntry,
     /// The stray node that was in the way at the last look.
     stray: Option<String>,
     /// Another node was in the way at the last look, and the service has answered since then.
@@ -25,8 +25,8 @@ pub(super) struct ZookeeperLock {
 }
 
 /// The outcome of one look at the queue.
-enum Step {
-    Taken(Taken),
+enum AcquireStep {
+    Acquired(Grant),
     /// The node with this path is in the way. The next look is due after this time at the latest.
     Behind(String, Duration),
     /// A younger node is in the way.
@@ -35,144 +35,150 @@ enum Step {
 }
 
 impl ZookeeperLock {
-    pub(super) fn new(ensemble: Ensemble, name: &str, ttl: Duration) -> ZookeeperLock {
+    pub(super) fn new(ensemble: ZookeeperEnsemble, name: &str, ttl: Duration) -> ZookeeperLock {
         let path = ensemble.path_of(name);
         ZookeeperLock {
-            contender: Contender::new(ensemble, path, &MARKERS, ttl),
+            entry: ZookeeperQueueEntry::new(ensemble, path, &MARKERS, ttl),
             stray: None,
             is_busy: false,
         }
     }
 
-    async fn step(&mut self, session: &Session, progress: &Progress) -> Result<Step, Trouble> {
-        let path = self.contender.path.clone();
-        let ttl = self.contender.ttl;
-        let Some(node) = self.contender.enter(session).await? else {
-            return Ok(Step::Behind(path, ttl));
+    async fn step(
+        &mut self,
+        session: &ZookeeperSession,
+        progress: &AcquireProgress,
+    ) -> Result<AcquireStep, LockError> {
+        let path = self.entry.path.clone();
+        let ttl = self.entry.ttl;
+        let Some(node) = self.entry.enter(session).await? else {
+            return Ok(AcquireStep::Behind(path, ttl));
         };
         // A member that knows this node knows all older ones, so even an old answer is safe.
         let queue = self.queue(session).await?;
-        if self.contender.tidy(session, &queue.line).await? {
-            return Ok(Step::Again);
+        if self.entry.remove_duplicates(session, &queue.line).await? {
+            return Ok(AcquireStep::Again);
         }
-        Ok(match queue.turn_of(&node) {
-            Turn::Mine(number) => {
-                progress.note(Obstacle::NoAnswer);
-                Step::Taken(Taken::of(number, self.contender.begin_lease().await?))
+        Ok(match queue.position_of(&node) {
+            QueuePosition::Holder(token) => {
+                progress.record(WaitReason::NoResponse);
+                AcquireStep::Acquired(Grant::of(token, self.entry.begin_lease().await?))
             }
-            Turn::Behind(name) => Step::Behind(format!("{path}/{name}"), ttl),
-            Turn::BehindOther(other)
-                if other.kind == Kind::Stray && self.stray.as_ref() != Some(&other.path) =>
+            QueuePosition::Behind(name) => AcquireStep::Behind(format!("{path}/{name}"), ttl),
+            QueuePosition::BehindForeign(other)
+                if other.kind == ForeignNodeKind::Stray && self.stray.as_ref() != Some(&other.path) =>
             {
                 // The node of a lock below this one looks like that until its first child comes.
                 self.stray = Some(other.path.clone());
-                sleep(ASK_AGAIN).await;
-                Step::Again
+                sleep(POLL_INTERVAL).await;
+                AcquireStep::Again
             }
-            Turn::BehindOther(other) => {
+            QueuePosition::BehindForeign(other) => {
                 other.warning().inspect(|text| warn(text));
-                Step::Behind(other.path.clone(), 2 * ASK_AGAIN)
+                AcquireStep::Behind(other.path.clone(), 2 * POLL_INTERVAL)
             }
-            Turn::Yield => Step::Yield,
-            Turn::Gone => return Err(Trouble::Lost("the lock's node is gone".into())),
+            QueuePosition::Yield => AcquireStep::Yield,
+            QueuePosition::Gone => return Err(LockError::Lost("the lock's node is gone".into())),
         })
     }
 
-    async fn queue(&self, session: &Session) -> Result<Queue, Trouble> {
-        let path = &self.contender.path;
+    async fn queue(&self, session: &ZookeeperSession) -> Result<LockQueue, LockError> {
+        let path = &self.entry.path;
         session
-            .ask(path, async |link| Queue::read(&link.client, path).await)
+            .call(path, async |connection| {
+                LockQueue::read(&connection.client, path).await
+            })
             .await
     }
 }
 
 impl LockClient for ZookeeperLock {
-    async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble> {
+    async fn acquire(&mut self, wait: bool, progress: &AcquireProgress) -> Result<Option<Grant>, LockError> {
         let mut losses = 0;
         loop {
-            let session = self.contender.session().await?;
+            let session = self.entry.session().await?;
             let step = self.step(&session, progress).await;
-            self.is_busy = matches!(step, Ok(Step::Behind(..)));
+            self.is_busy = matches!(step, Ok(AcquireStep::Behind(..)));
             match step {
-                Ok(Step::Taken(taken)) => return Ok(Some(taken)),
-                Ok(Step::Behind(..)) if !wait => return self.contender.leave().await.map(|()| None),
-                Ok(Step::Behind(node, longest)) => {
-                    progress.note(Obstacle::Holder);
+                Ok(AcquireStep::Acquired(grant)) => return Ok(Some(grant)),
+                Ok(AcquireStep::Behind(..)) if !wait => return self.entry.leave().await.map(|()| None),
+                Ok(AcquireStep::Behind(node, longest)) => {
+                    progress.record(WaitReason::Holder);
                     wait_for(&session, &node, longest).await;
                 }
-                Ok(Step::Yield) => self.contender.leave().await?,
-                Ok(Step::Again) => {}
-                Err(Trouble::Lost(_)) if losses < LOSSES_MAX => {
+                Ok(AcquireStep::Yield) => self.entry.leave().await?,
+                Ok(AcquireStep::Again) => {}
+                Err(LockError::Lost(_)) if losses < LOSSES_MAX => {
                     losses += 1;
-                    self.contender.forget();
+                    self.entry.forget();
                 }
-                Err(trouble) => return Err(trouble),
+                Err(error) => return Err(error),
             }
         }
     }
 
-    async fn keep(&mut self) -> Result<Moment, Trouble> {
-        self.contender.keep().await
+    async fn renew(&mut self) -> Result<Moment, LockError> {
+        self.entry.renew().await
     }
 
     fn is_cut(&self) -> bool {
-        self.contender.is_cut()
+        self.entry.is_cut()
     }
 
-    async fn release(&mut self) -> Result<(), Trouble> {
+    async fn release(&mut self) -> Result<(), LockError> {
         let is_busy = std::mem::take(&mut self.is_busy);
-        self.contender.leave().await?;
+        self.entry.leave().await?;
         self.is_busy = is_busy;
         Ok(())
     }
 
-    async fn holder(&mut self) -> Result<Option<Number>, Trouble> {
-        let session = self.contender.session().await?;
+    async fn holder(&mut self) -> Result<Option<LockToken>, LockError> {
+        let session = self.entry.session().await?;
         let queue = tokio::select! {
             queue = self.queue(&session) => queue?,
             // The number is only for a message. A slow service must not look like a silent one for it.
-            () = sleep(PATIENCE), if self.is_busy => return Ok(None),
+            () = sleep(REQUEST_TIMEOUT), if self.is_busy => return Ok(None),
         };
         Ok(match queue.state() {
-            LockState::Held(number) => Some(number),
+            LockState::Held(token) => Some(token),
             LockState::Free(_) | LockState::Unclear => None,
         })
     }
 
-    async fn describe_holder(&mut self) -> Result<Option<Holder>, Trouble> {
-        let session = self.contender.session().await?;
+    async fn describe_holder(&mut self) -> Result<Option<LockHolder>, LockError> {
+        let session = self.entry.session().await?;
         let queue = self.queue(&session).await?;
         let token = match queue.state() {
             LockState::Free(_) => return Ok(None),
             LockState::Held(number) => Some(number),
             LockState::Unclear => None,
         };
-        let node = match queue.other_in_front() {
+        let node = match queue.foreign_in_front() {
             Some(other) => other.path.clone(),
-            None => format!("{}/{}", self.contender.path, queue.line[0]),
+            None => format!("{}/{}", self.entry.path, queue.line[0]),
         };
         // The node may be private, or gone by now.
         let read = session
-            .ask(&node, async |link| link.client.get_data(&node).await)
+            .call(&node, async |connection| connection.client.get_data(&node).await)
             .await;
-        let (note, stat) = read.ok().unzip();
-        Ok(Some(Holder {
-            start: stat.map(|stat| Start::Asked(stat.ctime.unsigned_abs())),
+        let (value, stat) = read.ok().unzip();
+        Ok(Some(LockHolder {
+            start: stat.map(|stat| HolderSince::Enqueued(stat.ctime.unsigned_abs())),
             label: Some(format!("the node {node}")),
-            ..Holder::of_note(token, &note.unwrap_or_default(), Start::Asked)
+            ..LockHolder::from_key_value(token, &value.unwrap_or_default(), HolderSince::Enqueued)
         }))
     }
 }
 
 /// Waits until the node may be gone.
-async fn wait_for(session: &Session, node: &str, longest: Duration) {
-    let watch = async |link: &Link| link.client.check_and_watch_stat(node).await;
+async fn wait_for(session: &ZookeeperSession, node: &str, longest: Duration) {
+    let watch = async |connection: &ZookeeperConnection| connection.client.check_and_watch_stat(node).await;
     let changed = async {
-        match session.ask(node, watch).await {
+        match session.call(node, watch).await {
             Ok((Some(_), watcher)) => drop(watcher.changed().await),
             Ok((None, _)) => {}
             // The node may be private. If the trouble is another one, the next look has it too.
-            Err(_) => sleep(ASK_AGAIN).await,
+            Err(_) => sleep(POLL_INTERVAL).await,
         }
     };
     tokio::select! {

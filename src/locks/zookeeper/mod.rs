@@ -2,19 +2,19 @@
 //! the lock, and its `czxid` is the lock's token. Zxids belong to the whole ensemble and only grow, and the
 //! queue is in their order, so a later holder has a higher number.
 //!
-//! This file reads the URL. `session.rs` keeps a session on a member that works, `link.rs` knows what an
+//! This file reads the URL. `session.rs` keeps a session on a member that works, `connection.rs` knows what an
 //! answer proves, and `queue.rs` knows the nodes of other libraries. `election.rs` follows their elections.
 
 mod barrier;
-mod contender;
+mod connection;
 mod election;
 mod events;
-mod folder;
-mod link;
 mod listing;
 mod lock;
 mod observer;
+mod parent_nodes;
 mod queue;
+mod queue_entry;
 mod session;
 mod settings;
 mod version;
@@ -29,37 +29,43 @@ use self::barrier::ZookeeperBarrier;
 use self::election::ZookeeperElection;
 use self::lock::ZookeeperLock;
 use self::observer::ZookeeperObserver;
-use super::barrier::Barrier;
-use super::naming::Naming;
-use super::{Service, Trouble};
+use super::barrier::BarrierLock;
+use super::naming::NamingRule;
+use super::{LockError, ServiceDescriptor};
 use crate::base::TokenFormat;
 use crate::clients::warnings::warn;
-use crate::endpoint::lock_url::{Form, LockUrl, LockUrlError};
+use crate::endpoint::lock_url::{LockUrl, LockUrlError, LockUrlForm};
 
-pub(super) const SERVICE: Service = Service {
+pub(super) const SERVICE: ServiceDescriptor = ServiceDescriptor {
     schemes: &["zookeeper"],
     port: 2181,
-    form: Form::Name,
-    naming: Naming::Path,
+    form: LockUrlForm::Name,
+    naming: NamingRule::Path,
     example: "zookeeper://HOST:PORT/PATH",
-    password: "ZOOKEEPER_AUTH, as name:password",
-    open: |url, ttl, _| Ok(Box::new(ZookeeperLock::new(Ensemble::of(url)?, &url.name, ttl))),
+    password_hint: "ZOOKEEPER_AUTH, as name:password",
+    open: |url, ttl, _| {
+        Ok(Box::new(ZookeeperLock::new(
+            ZookeeperEnsemble::of(url)?,
+            &url.name,
+            ttl,
+        )))
+    },
     open_lease: None,
-    observe: |url| Ok(Box::new(ZookeeperObserver::new(Ensemble::of(url)?))),
+    observe: |url| Ok(Box::new(ZookeeperObserver::new(ZookeeperEnsemble::of(url)?))),
     format: TokenFormat::Integer,
     follow: Some(|url, identity| {
-        let election = ZookeeperElection::new(Ensemble::of(url)?, &url.name, identity)?;
+        let election = ZookeeperElection::new(ZookeeperEnsemble::of(url)?, &url.name, identity)?;
         Ok(Box::new(election))
     }),
     open_barrier: Some(|url, parties, ttl| {
-        let meeting = ZookeeperBarrier::new(Ensemble::of(url)?, &url.name, parties, ttl);
-        Ok(Box::new(Barrier::new(meeting, parties)))
+        let barrier = ZookeeperBarrier::new(ZookeeperEnsemble::of(url)?, &url.name, parties, ttl);
+        Ok(Box::new(BarrierLock::new(barrier, parties)))
     }),
 };
 
 /// The ZooKeeper that a URL names.
 #[derive(Clone)]
-struct Ensemble {
+struct ZookeeperEnsemble {
     /// `HOST:PORT` of each member.
     hosts: Vec<String>,
     /// `name:password`.
@@ -81,8 +87,8 @@ pub(crate) enum ZookeeperUrlError {
     Chroot,
 }
 
-impl Ensemble {
-    fn of(url: &LockUrl) -> Result<Ensemble, ZookeeperUrlError> {
+impl ZookeeperEnsemble {
+    fn of(url: &LockUrl) -> Result<ZookeeperEnsemble, ZookeeperUrlError> {
         if url.scheme != "zookeeper" {
             return Err(ZookeeperUrlError::Scheme);
         }
@@ -95,7 +101,7 @@ impl Ensemble {
                 return Err(ZookeeperUrlError::Chroot);
             }
         };
-        Ok(Ensemble {
+        Ok(ZookeeperEnsemble {
             hosts: url.hosts.clone(),
             login: login_of(url),
             root,
@@ -143,9 +149,9 @@ fn is_node_name(name: &str) -> bool {
 }
 
 /// What ZooKeeper's answer about this node means.
-fn trouble_of(error: &Error, path: &str) -> Trouble {
-    let cure = match error {
-        Error::NoNode => return Trouble::Lost("the lock's node is gone".into()),
+fn to_lock_error(error: &Error, path: &str) -> LockError {
+    let hint = match error {
+        Error::NoNode => return LockError::Lost("the lock's node is gone".into()),
         // ZooKeeper accepts every password. A wrong one only lacks the rights.
         Error::NoAuth | Error::InvalidAcl => {
             "check the login (ZOOKEEPER_AUTH, as name:password) and the ACL of this node, or of its nearest \
@@ -158,9 +164,9 @@ fn trouble_of(error: &Error, path: &str) -> Trouble {
         Error::UnexpectedErrorCode(EPHEMERAL_ON_LOCAL_SESSION) => {
             "a local session can't hold a lock; set localSessionsUpgradingEnabled=true on the servers"
         }
-        other => return Trouble::Away(other.to_string()),
+        other => return LockError::Away(other.to_string()),
     };
-    Trouble::Refused(format!("ZooKeeper refuses {path:?} ({error}): {cure}"))
+    LockError::Refused(format!("ZooKeeper refuses {path:?} ({error}): {hint}"))
 }
 
 const PATHS: &str = "no part of a path may be empty, . or .., or have a control character";

@@ -7,91 +7,95 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 use zookeeper_client::{AddWatchMode, Error, EventType, PersistentWatcher, Stat};
 
-use super::link::Link;
-use super::queue::{Other, Queue, locks_around};
-use super::session::{Pace, Session, Sessions};
-use super::{Ensemble, trouble_of};
+use super::connection::ZookeeperConnection;
+use super::queue::{ForeignNode, LockQueue, locks_around};
+use super::session::{SessionOpener, SessionTiming, ZookeeperSession};
+use super::{ZookeeperEnsemble, to_lock_error};
 use crate::base::{Moment, Token};
 use crate::clients::warnings::warn;
 use crate::locks::observer::QUIET_MAX;
-use crate::locks::{Changes, Doing, LockState, Observer, Trouble};
+use crate::locks::{BoxFuture, LockChanges, LockError, LockObserver, LockState};
 
 pub(super) struct ZookeeperObserver {
-    sessions: Sessions,
+    sessions: SessionOpener,
     /// `None` if changes may have been missed.
-    watch: Option<Watch>,
+    watch: Option<RecursiveWatch>,
 }
 
-struct Watch {
+struct RecursiveWatch {
     watcher: PersistentWatcher,
     /// The `opened_at` of the link that the events come on.
-    link: Moment,
+    connected_at: Moment,
 }
 
 impl ZookeeperObserver {
-    pub(super) fn new(ensemble: Ensemble) -> ZookeeperObserver {
+    pub(super) fn new(ensemble: ZookeeperEnsemble) -> ZookeeperObserver {
         ZookeeperObserver {
-            sessions: Sessions::new(ensemble, Pace::READER),
+            sessions: SessionOpener::new(ensemble, SessionTiming::READER),
             watch: None,
         }
     }
 
     /// Asks about the node of each lock, at a member that has caught up.
-    async fn ask_each<T>(
+    async fn query_each<T>(
         &mut self,
         locks: &[String],
-        question: impl AsyncFn(&Link, &str) -> Result<T, Error>,
-    ) -> Result<Vec<T>, Trouble> {
+        query: impl AsyncFn(&ZookeeperConnection, &str) -> Result<T, Error>,
+    ) -> Result<Vec<T>, LockError> {
         let paths: Vec<String> = locks
             .iter()
             .map(|lock| self.sessions.ensemble.path_of(lock))
             .collect();
-        let read = async |link: &Link| {
+        let read = async |connection: &ZookeeperConnection| {
             match paths.is_empty() {
-                true => link.client.sync("/").await?,
-                false => link.catch_up().await?,
+                true => connection.client.sync("/").await?,
+                false => connection.catch_up().await?,
             }
-            join_all(paths.iter().map(|path| question(link, path)))
+            join_all(paths.iter().map(|path| query(connection, path)))
                 .await
                 .into_iter()
                 .collect()
         };
-        match self.sessions.open().await?.ask("/", read).await {
+        match self.sessions.open().await?.call("/", read).await {
             // A local session ends when it has to leave its member.
-            Err(Trouble::Lost(_)) => self.sessions.open().await?.ask("/", read).await,
-            Err(Trouble::Away(_)) if self.sessions.drop_if_cut() => {
-                self.sessions.open().await?.ask("/", read).await
+            Err(LockError::Lost(_)) => self.sessions.open().await?.call("/", read).await,
+            Err(LockError::Away(_)) if self.sessions.drop_if_cut() => {
+                self.sessions.open().await?.call("/", read).await
             }
-            answers => answers,
+            responses => responses,
         }
     }
 
-    async fn begin_watch(&self, session: &Session, prefix: &str) -> Result<Watch, Trouble> {
+    async fn begin_watch(
+        &self,
+        session: &ZookeeperSession,
+        prefix: &str,
+    ) -> Result<RecursiveWatch, LockError> {
         let parent = prefix.trim_start_matches('/').rsplit_once('/');
         let mut path = self
             .sessions
             .ensemble
             .path_of(parent.map_or("", |(parent, _)| parent));
         path.truncate(path.trim_end_matches('/').len().max(1));
-        let watch = async |link: &Link| {
-            Ok(Watch {
-                watcher: link
+        let watch = async |connection: &ZookeeperConnection| {
+            Ok(RecursiveWatch {
+                watcher: connection
                     .client
                     .watch(&path, AddWatchMode::PersistentRecursive)
                     .await?,
-                link: link.opened_at,
+                connected_at: connection.opened_at,
             })
         };
-        session.ask(&path, watch).await
+        session.call(&path, watch).await
     }
 
     /// The locks whose nodes have come or gone. `None` if events may have been missed.
-    async fn touched(&self, watch: &mut Watch, prefix: &str) -> Option<Vec<String>> {
-        let (mut locks, mut patience) = (Vec::new(), QUIET_MAX);
+    async fn changed_locks(&self, watch: &mut RecursiveWatch, prefix: &str) -> Option<Vec<String>> {
+        let (mut locks, mut limit) = (Vec::new(), QUIET_MAX);
         while locks.len() < self.batch_max()
-            && let Ok(event) = timeout(patience, watch.watcher.changed()).await
+            && let Ok(event) = timeout(limit, watch.watcher.changed()).await
         {
-            patience = Duration::ZERO;
+            limit = Duration::ZERO;
             match event.event_type {
                 EventType::Session => return None,
                 EventType::NodeDataChanged => continue,
@@ -108,18 +112,18 @@ impl ZookeeperObserver {
     }
 }
 
-impl Observer for ZookeeperObserver {
-    fn read<'a>(&'a mut self, locks: &'a [String]) -> Doing<'a, Vec<LockState>> {
+impl LockObserver for ZookeeperObserver {
+    fn read<'a>(&'a mut self, locks: &'a [String]) -> BoxFuture<'a, Vec<LockState>> {
         Box::pin(async move {
             let watch = self.watch.take();
-            let queues = self.ask_each(locks, queue_at).await?;
+            let queues = self.query_each(locks, queue_at).await?;
             // One private lock must not keep the others from being read.
             if let Some(Err(refusal)) = queues.first().filter(|_| queues.iter().all(Result::is_err)) {
                 return Err(refusal.clone());
             }
             for queue in &queues {
                 let warning = match queue {
-                    Ok(queue) => queue.other_in_front().and_then(Other::warning),
+                    Ok(queue) => queue.foreign_in_front().and_then(ForeignNode::warning),
                     Err(refusal) => Some(refusal.to_string()),
                 };
                 warning.inspect(|text| warn(text));
@@ -129,57 +133,60 @@ impl Observer for ZookeeperObserver {
         })
     }
 
-    fn ceilings<'a>(&'a mut self, locks: &'a [String]) -> Option<Doing<'a, Vec<Option<Token>>>> {
-        let ceiling = async |link: &Link, path: &str| match last_change(link, path).await {
-            Err(Error::BadArguments(_) | Error::NoAuth | Error::NoNode) => Ok(None),
-            zxid => zxid.map(|zxid| Some(Token(zxid.unsigned_abs().into()))),
-        };
-        Some(Box::pin(self.ask_each(locks, ceiling)))
+    fn ceilings<'a>(&'a mut self, locks: &'a [String]) -> Option<BoxFuture<'a, Vec<Option<Token>>>> {
+        let ceiling =
+            async |connection: &ZookeeperConnection, path: &str| match last_change(connection, path).await {
+                Err(Error::BadArguments(_) | Error::NoAuth | Error::NoNode) => Ok(None),
+                zxid => zxid.map(|zxid| Some(Token(zxid.unsigned_abs().into()))),
+            };
+        Some(Box::pin(self.query_each(locks, ceiling)))
     }
 
     fn batch_max(&self) -> usize {
         100
     }
 
-    fn changes<'a>(&'a mut self, prefix: &'a str) -> Doing<'a, Changes> {
+    fn changes<'a>(&'a mut self, prefix: &'a str) -> BoxFuture<'a, LockChanges> {
         Box::pin(async move {
             let watch = self.watch.take();
             let session = self.sessions.open().await?;
-            if let Some(mut watch) = watch.filter(|watch| watch.link == session.link().opened_at) {
+            if let Some(mut watch) =
+                watch.filter(|watch| watch.connected_at == session.connection().opened_at)
+            {
                 let touched = tokio::select! {
-                    touched = self.touched(&mut watch, prefix) => touched,
+                    touched = self.changed_locks(&mut watch, prefix) => touched,
                     () = session.moved() => None,
                 };
                 if let Some(locks) = touched {
                     // No warnings here: these nodes may have nothing to do with the gate.
-                    let queues = self.ask_each(&locks, queue_at).await?;
+                    let queues = self.query_each(&locks, queue_at).await?;
                     self.watch = Some(watch);
-                    return Ok(Changes::Some(
+                    return Ok(LockChanges::Some(
                         locks.into_iter().zip(queues.iter().map(state_of)).collect(),
                     ));
                 }
             }
             let begun = self.begin_watch(&session, prefix).await;
             self.watch = Some(begun.inspect_err(|_| _ = self.sessions.drop_if_cut())?);
-            Ok(Changes::Unknown)
+            Ok(LockChanges::Unknown)
         })
     }
 }
 
 /// A zxid after which no holder of this lock has come or gone. A node has that of its children's last change.
-async fn last_change(link: &Link, path: &str) -> Result<i64, Error> {
+async fn last_change(connection: &ZookeeperConnection, path: &str) -> Result<i64, Error> {
     let newest = |stat: Stat| stat.pzxid.max(stat.mzxid);
-    let names = match link.client.list_children(path).await {
+    let names = match connection.client.list_children(path).await {
         Err(Error::NoNode) => Vec::new(),
         names => names?,
     };
     // Some recipes have their holders one level deeper. A node is read before its parent, which notes its deletion.
     let children = names
         .iter()
-        .map(|name| link.client.check_stat(&format!("{path}/{name}")));
+        .map(|name| connection.client.check_stat(&format!("{path}/{name}")));
     let children: Result<Vec<_>, _> = join_all(children).await.into_iter().collect();
     for node in Path::new(path).ancestors().filter_map(Path::to_str) {
-        if let Some(stat) = link.client.check_stat(node).await? {
+        if let Some(stat) = connection.client.check_stat(node).await? {
             return Ok(children?
                 .into_iter()
                 .flatten()
@@ -191,15 +198,18 @@ async fn last_change(link: &Link, path: &str) -> Result<i64, Error> {
 }
 
 /// The lock's queue, or the refusal to show it.
-async fn queue_at(link: &Link, path: &str) -> Result<Result<Queue, Trouble>, Error> {
-    match Queue::read(&link.client, path).await {
+async fn queue_at(
+    connection: &ZookeeperConnection,
+    path: &str,
+) -> Result<Result<LockQueue, LockError>, Error> {
+    match LockQueue::read(&connection.client, path).await {
         // No lock can have such a name.
-        Err(Error::BadArguments(_)) => Ok(Ok(Queue::default())),
-        Err(error @ Error::NoAuth) => Ok(Err(trouble_of(&error, path))),
+        Err(Error::BadArguments(_)) => Ok(Ok(LockQueue::default())),
+        Err(error @ Error::NoAuth) => Ok(Err(to_lock_error(&error, path))),
         queue => queue.map(Ok),
     }
 }
 
-fn state_of(queue: &Result<Queue, Trouble>) -> LockState {
-    queue.as_ref().map_or(LockState::Unclear, Queue::state)
+fn state_of(queue: &Result<LockQueue, LockError>) -> LockState {
+    queue.as_ref().map_or(LockState::Unclear, LockQueue::state)
 }

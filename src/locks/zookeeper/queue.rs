@@ -13,28 +13,28 @@
 use futures_util::future::join_all;
 use zookeeper_client::{Client, Error, Stat};
 
-use crate::locks::{LockState, Number};
+use crate::locks::{LockState, LockToken};
 
 #[derive(Default, Debug)]
-pub(super) struct Queue {
+pub(super) struct LockQueue {
     /// The names of the nodes that wait for each other, the first one first.
     pub(super) line: Vec<String>,
     /// The `czxid` of the first of them, if this client may read it.
     head: Option<i64>,
-    others: Vec<Other>,
+    foreign: Vec<ForeignNode>,
 }
 
 /// A node whose owner may believe that it has the lock, wherever it stands.
 #[derive(Debug)]
-pub(super) struct Other {
+pub(super) struct ForeignNode {
     pub(super) path: String,
     /// `None` if this client may not read it.
     czxid: Option<i64>,
-    pub(super) kind: Kind,
+    pub(super) kind: ForeignNodeKind,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Kind {
+pub(super) enum ForeignNodeKind {
     /// The oldest node has the lock.
     Recipe,
     /// An ephemeral node without a sequence number.
@@ -45,34 +45,36 @@ pub(super) enum Kind {
 
 /// What the owner of a node in the line has to do.
 #[derive(Debug)]
-pub(super) enum Turn<'a> {
+pub(super) enum QueuePosition<'a> {
     /// It has the lock, with this number.
-    Mine(u64),
+    Holder(u64),
     /// It waits for the node with this name.
     Behind(&'a str),
-    BehindOther(&'a Other),
+    BehindForeign(&'a ForeignNode),
     /// It goes to the end of the line. A younger node may have the lock, so the next holder needs a higher
     /// number. That node may just as well wait for this one.
     Yield,
     Gone,
 }
 
-impl Queue {
-    pub(super) async fn read(client: &Client, path: &str) -> Result<Queue, Error> {
+impl LockQueue {
+    pub(super) async fn read(client: &Client, path: &str) -> Result<LockQueue, Error> {
         loop {
-            if let Some(queue) = Queue::try_read(client, path).await? {
+            if let Some(queue) = LockQueue::try_read(client, path).await? {
                 return Ok(queue);
             }
         }
     }
 
     /// `None` if a node has vanished meanwhile, so that another one may have the lock.
-    async fn try_read(client: &Client, path: &str) -> Result<Option<Queue>, Error> {
+    async fn try_read(client: &Client, path: &str) -> Result<Option<LockQueue>, Error> {
         let leases = format!("{path}/{LEASES}");
         let (listed, leases) = tokio::join!(client.get_children(path), client.list_children(&leases));
         let names = match listed {
-            Err(Error::NoNode) => return Ok(Some(Queue::default())),
-            Ok((_, stat)) if stat.ephemeral_owner != 0 => return Ok(Some(Queue::of_one_node(path, &stat))),
+            Err(Error::NoNode) => return Ok(Some(LockQueue::default())),
+            Ok((_, stat)) if stat.ephemeral_owner != 0 => {
+                return Ok(Some(LockQueue::of_one_node(path, &stat)));
+            }
             listed => listed?.0,
         };
         let leases = match leases {
@@ -84,13 +86,13 @@ impl Queue {
         let line = line_of(&names);
         let others = names
             .into_iter()
-            .filter(|name| place_of(name).is_none() && !is_round(name));
+            .filter(|name| sequence_of(name).is_none() && !is_round(name));
         let names = line.first().cloned().into_iter().chain(others).chain(leases);
         let paths: Vec<String> = names.map(|name| format!("{path}/{name}")).collect();
         let stats = join_all(paths.iter().map(|path| client.check_stat(path))).await;
-        let mut queue = Queue {
+        let mut queue = LockQueue {
             line,
-            ..Queue::default()
+            ..LockQueue::default()
         };
         for (at, (path, stat)) in paths.into_iter().zip(stats).enumerate() {
             let stat = match stat {
@@ -100,55 +102,58 @@ impl Queue {
             };
             match at == 0 && !queue.line.is_empty() {
                 true => queue.head = stat.map(|stat| stat.czxid),
-                false => queue.others.extend(Other::of(path, stat.as_ref())),
+                false => queue.foreign.extend(ForeignNode::of(path, stat.as_ref())),
             }
         }
         Ok(Some(queue))
     }
 
     /// The simplest recipe: who makes the lock's own node has the lock.
-    fn of_one_node(path: &str, stat: &Stat) -> Queue {
-        let node = Other {
+    fn of_one_node(path: &str, stat: &Stat) -> LockQueue {
+        let node = ForeignNode {
             path: path.to_owned(),
             czxid: Some(stat.czxid),
-            kind: Kind::Recipe,
+            kind: ForeignNodeKind::Recipe,
         };
-        Queue {
-            others: vec![node],
-            ..Queue::default()
+        LockQueue {
+            foreign: vec![node],
+            ..LockQueue::default()
         }
     }
 
-    pub(super) fn turn_of(&self, node: &str) -> Turn<'_> {
+    pub(super) fn position_of(&self, node: &str) -> QueuePosition<'_> {
         match (self.line.iter().position(|name| name == node), self.head) {
-            (None, _) | (Some(0), None) => Turn::Gone,
-            (Some(0), Some(own)) => match self.others.iter().min_by_key(|other| other.czxid) {
-                None => Turn::Mine(own.unsigned_abs()),
-                Some(oldest) if oldest.czxid < Some(own) => Turn::BehindOther(oldest),
-                Some(_) => Turn::Yield,
+            (None, _) | (Some(0), None) => QueuePosition::Gone,
+            (Some(0), Some(own)) => match self.foreign.iter().min_by_key(|other| other.czxid) {
+                None => QueuePosition::Holder(own.unsigned_abs()),
+                Some(oldest) if oldest.czxid < Some(own) => QueuePosition::BehindForeign(oldest),
+                Some(_) => QueuePosition::Yield,
             },
-            (Some(at), _) => Turn::Behind(&self.line[at - 1]),
+            (Some(at), _) => QueuePosition::Behind(&self.line[at - 1]),
         }
     }
 
     pub(super) fn state(&self) -> LockState {
-        let czxid = match self.other_in_front() {
+        let czxid = match self.foreign_in_front() {
             None if self.line.is_empty() => return LockState::Free(None),
             None => self.head,
-            Some(other) => other.czxid.filter(|_| other.kind == Kind::Recipe),
+            Some(other) => other.czxid.filter(|_| other.kind == ForeignNodeKind::Recipe),
         };
         czxid.map_or(LockState::Unclear, |czxid| {
-            LockState::Held(Number::of(czxid.unsigned_abs()))
+            LockState::Held(LockToken::of(czxid.unsigned_abs()))
         })
     }
 
     /// The oldest node outside the line, unless the first of the line has the lock.
-    pub(super) fn other_in_front(&self) -> Option<&Other> {
+    pub(super) fn foreign_in_front(&self) -> Option<&ForeignNode> {
         // Only `hold` waits for a stray node.
-        let has_holder = self.others.iter().any(|other| other.kind == Kind::Recipe)
+        let has_holder = self
+            .foreign
+            .iter()
+            .any(|other| other.kind == ForeignNodeKind::Recipe)
             || !self.line.is_empty() && !self.begins_with_hold();
-        let others = self.others.iter();
-        let others = others.filter(|other| !(has_holder && other.kind == Kind::Stray));
+        let others = self.foreign.iter();
+        let others = others.filter(|other| !(has_holder && other.kind == ForeignNodeKind::Stray));
         let oldest = others.min_by_key(|other| other.czxid);
         oldest.filter(|oldest| self.line.is_empty() || oldest.czxid < self.head)
     }
@@ -159,22 +164,22 @@ impl Queue {
     }
 }
 
-impl Other {
+impl ForeignNode {
     /// `None` for the node of other locks.
-    fn of(path: String, stat: Option<&Stat>) -> Option<Other> {
+    fn of(path: String, stat: Option<&Stat>) -> Option<ForeignNode> {
         let kind = match stat {
-            Some(stat) if stat.ephemeral_owner != 0 && split(&path).is_some() => Kind::Recipe,
-            Some(stat) if stat.ephemeral_owner != 0 => Kind::Unknown,
+            Some(stat) if stat.ephemeral_owner != 0 && split(&path).is_some() => ForeignNodeKind::Recipe,
+            Some(stat) if stat.ephemeral_owner != 0 => ForeignNodeKind::Unknown,
             Some(stat) if stat.num_children > 0 || stat.cversion != 0 => return None,
-            _ => Kind::Stray,
+            _ => ForeignNodeKind::Stray,
         };
         let czxid = stat.map(|stat| stat.czxid);
-        Some(Other { path, czxid, kind })
+        Some(ForeignNode { path, czxid, kind })
     }
 
     /// What the user should know if this node is in the way.
     pub(super) fn warning(&self) -> Option<String> {
-        (self.kind != Kind::Recipe).then(|| {
+        (self.kind != ForeignNodeKind::Recipe).then(|| {
             format!(
                 "the node {:?} belongs to no known lock recipe, or can't be read, so the lock above it does \
                  not count as free; delete the node, or give the lock a path of its own",
@@ -188,14 +193,14 @@ impl Other {
 pub(super) fn line_of(names: &[String]) -> Vec<String> {
     let mut line: Vec<_> = names
         .iter()
-        .filter_map(|name| Some((place_of(name)?, name)))
+        .filter_map(|name| Some((sequence_of(name)?, name)))
         .collect();
     line.sort_unstable();
     line.into_iter().map(|(_, name)| name.clone()).collect()
 }
 
 /// The sequence number of a node in the line.
-pub(super) fn place_of(name: &str) -> Option<u64> {
+pub(super) fn sequence_of(name: &str) -> Option<u64> {
     let (start, sequence) = split(name)?;
     let is_in_line = ["lock-", "__lock__", "__rlock__"]
         .iter()
@@ -216,7 +221,7 @@ pub(super) fn locks_around(path: &str) -> impl Iterator<Item = &str> {
     let semaphore = parent
         .strip_suffix(LEASES)
         .and_then(|rest| rest.strip_suffix('/'));
-    let itself = Some(path).filter(|_| place_of(name).is_none());
+    let itself = Some(path).filter(|_| sequence_of(name).is_none());
     [Some(parent), semaphore, itself].into_iter().flatten()
 }
 
@@ -237,17 +242,17 @@ const LEASES: &str = "leases";
 
 #[cfg(test)]
 mod tests {
-    use super::{Kind, LockState, Number, Other, Queue, Turn, line_of};
+    use super::{ForeignNode, ForeignNodeKind, LockQueue, LockState, LockToken, QueuePosition, line_of};
 
     const HOLD: [&str; 2] = ["_c_a-lock-0000000007", "_c_a__lock__0000000008"];
 
     /// The first of the line has the number 50.
-    fn queue(line: &[&str], kind: Kind, czxid: i64) -> Queue {
+    fn queue(line: &[&str], kind: ForeignNodeKind, czxid: i64) -> LockQueue {
         let (path, czxid) = (String::new(), Some(czxid));
-        Queue {
+        LockQueue {
             line: line.iter().map(|name| (*name).to_owned()).collect(),
             head: line.first().map(|_| 50),
-            others: vec![Other { path, czxid, kind }],
+            foreign: vec![ForeignNode { path, czxid, kind }],
         }
     }
 
@@ -269,24 +274,31 @@ mod tests {
 
     #[test]
     fn hold_waits_for_an_older_foreign_node_and_goes_behind_a_younger_one() {
-        for kind in [Kind::Recipe, Kind::Unknown, Kind::Stray] {
+        for kind in [
+            ForeignNodeKind::Recipe,
+            ForeignNodeKind::Unknown,
+            ForeignNodeKind::Stray,
+        ] {
             assert!(matches!(
-                queue(&HOLD, kind, 40).turn_of(HOLD[0]),
-                Turn::BehindOther(_)
+                queue(&HOLD, kind, 40).position_of(HOLD[0]),
+                QueuePosition::BehindForeign(_)
             ));
-            assert!(matches!(queue(&HOLD, kind, 60).turn_of(HOLD[0]), Turn::Yield));
+            assert!(matches!(
+                queue(&HOLD, kind, 60).position_of(HOLD[0]),
+                QueuePosition::Yield
+            ));
         }
     }
 
     #[test]
     fn an_unknown_node_in_front_makes_the_lock_neither_free_nor_the_waiters() {
-        let held = |number| LockState::Held(Number::of(number));
-        for kind in [Kind::Unknown, Kind::Stray] {
+        let held = |number| LockState::Held(LockToken::of(number));
+        for kind in [ForeignNodeKind::Unknown, ForeignNodeKind::Stray] {
             assert_eq!(queue(&[], kind, 40).state(), LockState::Unclear);
             assert_eq!(queue(&HOLD, kind, 40).state(), LockState::Unclear);
             assert_eq!(queue(&HOLD, kind, 60).state(), held(50));
         }
-        assert_eq!(queue(&HOLD, Kind::Recipe, 40).state(), held(40));
-        assert_eq!(queue(&HOLD[..1], Kind::Stray, 40).state(), held(50));
+        assert_eq!(queue(&HOLD, ForeignNodeKind::Recipe, 40).state(), held(40));
+        assert_eq!(queue(&HOLD[..1], ForeignNodeKind::Stray, 40).state(), held(50));
     }
 }

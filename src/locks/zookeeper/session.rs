@@ -13,262 +13,280 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use zookeeper_client::Error;
 
-use super::link::{Layout, Link, SHORT_SESSION, Search};
-use super::{Ensemble, settings, trouble_of};
+use super::connection::{EnsembleLayout, MemberSearch, SHORT_SESSION, ZookeeperConnection};
+use super::{ZookeeperEnsemble, settings, to_lock_error};
+use crate::base::backoff::Backoff;
 use crate::base::clock::boot_now;
-use crate::base::pause::Pause;
-use crate::locks::servers::PATIENCE;
-use crate::locks::{OBSERVER_TTL, Trouble, random_id};
+use crate::locks::hedging::REQUEST_TIMEOUT;
+use crate::locks::{LockError, OBSERVER_TTL, random_id};
 
 /// The times of a session.
 #[derive(Clone, Copy)]
-pub(super) struct Pace {
+pub(super) struct SessionTiming {
     /// The session timeout to ask for.
     pub(super) timeout: Duration,
     /// The time from one touch to the next.
-    pub(super) beat: Duration,
+    pub(super) heartbeat: Duration,
     /// How long a member that is usually quick may be silent.
-    pub(super) patience: Duration,
+    pub(super) silence_max: Duration,
 }
 
-impl Pace {
+impl SessionTiming {
     /// For a client that makes no nodes.
-    pub(super) const READER: Pace = Pace {
+    pub(super) const READER: SessionTiming = SessionTiming {
         timeout: OBSERVER_TTL,
-        beat: Duration::from_millis(500),
-        patience: Duration::from_millis(500),
+        heartbeat: Duration::from_millis(500),
+        silence_max: Duration::from_millis(500),
     };
 }
 
 /// One session after the other.
-pub(super) struct Sessions {
-    pub(super) ensemble: Ensemble,
-    pub(super) pace: Pace,
-    last: Option<Rc<Session>>,
+pub(super) struct SessionOpener {
+    pub(super) ensemble: ZookeeperEnsemble,
+    pub(super) timing: SessionTiming,
+    last: Option<Rc<ZookeeperSession>>,
 }
 
 /// When it is dropped, it runs out at the server.
-pub(super) struct Session {
+pub(super) struct ZookeeperSession {
     /// No other session has it.
     pub(super) id: String,
-    shared: Arc<Shared>,
+    supervisor: Arc<SessionSupervisor>,
     task: JoinHandle<()>,
 }
 
-struct Shared {
-    link: watch::Sender<Arc<Link>>,
+struct SessionSupervisor {
+    connection: watch::Sender<Arc<ZookeeperConnection>>,
     /// Why the session has ended.
-    end: watch::Sender<Option<Trouble>>,
-    pace: Pace,
+    end: watch::Sender<Option<LockError>>,
+    timing: SessionTiming,
     /// The last two round trips.
     trips: Mutex<[Duration; 2]>,
 }
 
-impl Sessions {
-    pub(super) fn new(ensemble: Ensemble, pace: Pace) -> Sessions {
-        Sessions {
+impl SessionOpener {
+    pub(super) fn new(ensemble: ZookeeperEnsemble, timing: SessionTiming) -> SessionOpener {
+        SessionOpener {
             ensemble,
-            pace,
+            timing,
             last: None,
         }
     }
 
     /// The last session, even if it has ended.
-    pub(super) fn last(&self) -> Option<Rc<Session>> {
+    pub(super) fn last(&self) -> Option<Rc<ZookeeperSession>> {
         self.last.clone()
     }
 
     /// Gives up a session that has lost its connection. A server that was restored would not take it back, and the
     /// client would try that for longer than the session's timeout. Returns whether there was such a session.
     pub(super) fn drop_if_cut(&mut self) -> bool {
-        let is_cut = |session: &mut Rc<Session>| session.has_ended() || !session.link().is_connected();
+        let is_cut =
+            |session: &mut Rc<ZookeeperSession>| session.has_ended() || !session.connection().is_connected();
         self.last.take_if(is_cut).is_some()
     }
 
     /// The session, opened anew if it has ended.
-    pub(super) async fn open(&mut self) -> Result<Rc<Session>, Trouble> {
+    pub(super) async fn open(&mut self) -> Result<Rc<ZookeeperSession>, LockError> {
         if let Some(session) = self.last().filter(|session| !session.has_ended()) {
             return Ok(session);
         }
-        let search = Search {
+        let search = MemberSearch {
             ensemble: &self.ensemble,
-            timeout: self.pace.timeout,
+            timeout: self.timing.timeout,
             from: None,
             stagger: FIRST_STAGGER,
         };
-        let start = self.last.as_ref().map_or(0, |last| last.link().host + 1);
-        let link = search.run(start).await?;
-        settings::check(&self.ensemble, &link);
-        let session = Session::start(self.ensemble.clone(), self.pace, link);
+        let start = self.last.as_ref().map_or(0, |last| last.connection().host + 1);
+        let connection = search.run(start).await?;
+        settings::check(&self.ensemble, &connection);
+        let session = ZookeeperSession::start(self.ensemble.clone(), self.timing, connection);
         Ok(Rc::clone(self.last.insert(Rc::new(session))))
     }
 }
 
-impl Session {
-    fn start(ensemble: Ensemble, pace: Pace, link: Link) -> Session {
-        let trip = boot_now().since(link.opened_at) / 3;
-        let shared = Arc::new(Shared {
-            link: watch::Sender::new(Arc::new(link)),
+impl ZookeeperSession {
+    fn start(
+        ensemble: ZookeeperEnsemble,
+        timing: SessionTiming,
+        connection: ZookeeperConnection,
+    ) -> ZookeeperSession {
+        let trip = boot_now().since(connection.opened_at) / 3;
+        let supervisor = Arc::new(SessionSupervisor {
+            connection: watch::Sender::new(Arc::new(connection)),
             end: watch::Sender::new(None),
-            pace,
+            timing,
             trips: Mutex::new([trip; 2]),
         });
-        Session {
+        ZookeeperSession {
             id: random_id(),
-            task: tokio::spawn(Arc::clone(&shared).run(ensemble)),
-            shared,
+            task: tokio::spawn(Arc::clone(&supervisor).run(ensemble)),
+            supervisor,
         }
     }
 
     /// Asks about the node `path`. The question is asked again after a lost connection, and of each member
     /// that the session moves to. The first answer counts.
-    pub(super) async fn ask<T>(
+    pub(super) async fn call<T>(
         &self,
         path: &str,
-        question: impl AsyncFn(&Link) -> Result<T, Error>,
-    ) -> Result<T, Trouble> {
-        let (mut links, mut end) = (self.shared.link.subscribe(), self.shared.end.subscribe());
+        request: impl AsyncFn(&ZookeeperConnection) -> Result<T, Error>,
+    ) -> Result<T, LockError> {
+        let (mut connections, mut end) = (
+            self.supervisor.connection.subscribe(),
+            self.supervisor.end.subscribe(),
+        );
         let asking = async {
             let mut attempts = FuturesUnordered::new();
             loop {
-                if let Some(trouble) = end.borrow_and_update().clone() {
-                    return Err(trouble);
+                if let Some(error) = end.borrow_and_update().clone() {
+                    return Err(error);
                 }
-                let link = Arc::clone(&links.borrow_and_update());
-                attempts.push(self.retry(link, &question));
+                let connection = Arc::clone(&connections.borrow_and_update());
+                attempts.push(self.retry(connection, &request));
                 tokio::select! {
                     biased;
-                    Some(answer) = attempts.next() => return answer.map_err(|error| trouble_of(&error, path)),
-                    _ = links.changed() => {}
+                    Some(response) = attempts.next() => return response.map_err(|error| to_lock_error(&error, path)),
+                    _ = connections.changed() => {}
                     _ = end.changed() => {}
                 }
             }
         };
-        let limit = PATIENCE + 2 * self.shared.patience();
-        let late = |_| Err(Trouble::Away(format!("no answer within {limit:.1?}")));
+        let limit = REQUEST_TIMEOUT + 2 * self.supervisor.silence_max();
+        let late = |_| Err(LockError::Away(format!("no answer within {limit:.1?}")));
         timeout(limit, asking).await.unwrap_or_else(late)
     }
 
     /// Asks for as long as this link is the session's.
     async fn retry<T>(
         &self,
-        link: Arc<Link>,
-        question: &impl AsyncFn(&Link) -> Result<T, Error>,
+        connection: Arc<ZookeeperConnection>,
+        request: &impl AsyncFn(&ZookeeperConnection) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        while Arc::ptr_eq(&link, &self.link()) {
+        while Arc::ptr_eq(&connection, &self.connection()) {
             // Without a connection the client would keep the question, and send it when nobody expects it.
-            if link.is_connected() {
-                match question(&link).await {
-                    Err(Error::SessionMoved) => link.mark_unusable(),
-                    Err(error) if is_passing(&error) => {}
-                    answer => return answer,
+            if connection.is_connected() {
+                match request(&connection).await {
+                    Err(Error::SessionMoved) => connection.mark_unusable(),
+                    Err(error) if is_transient(&error) => {}
+                    response => return response,
                 }
             }
-            sleep(AGAIN).await;
+            sleep(RETRY_PAUSE).await;
         }
-        drop(link);
+        drop(connection);
         std::future::pending().await
     }
 
-    pub(super) fn link(&self) -> Arc<Link> {
-        Arc::clone(&self.shared.link.borrow())
+    pub(super) fn connection(&self) -> Arc<ZookeeperConnection> {
+        Arc::clone(&self.supervisor.connection.borrow())
     }
 
     /// Waits until the session moves or ends. Its watches stay behind.
     pub(super) async fn moved(&self) {
-        let (mut links, mut end) = (self.shared.link.subscribe(), self.shared.end.subscribe());
+        let (mut connections, mut end) = (
+            self.supervisor.connection.subscribe(),
+            self.supervisor.end.subscribe(),
+        );
         tokio::select! {
-            _ = links.changed() => {}
+            _ = connections.changed() => {}
             _ = end.wait_for(Option::is_some) => {}
         }
     }
 
     pub(super) fn has_ended(&self) -> bool {
-        self.shared.end.borrow().is_some()
+        self.supervisor.end.borrow().is_some()
     }
 }
 
-impl Drop for Session {
+impl Drop for ZookeeperSession {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl Shared {
-    async fn run(self: Arc<Shared>, ensemble: Ensemble) {
+impl SessionSupervisor {
+    async fn run(self: Arc<SessionSupervisor>, ensemble: ZookeeperEnsemble) {
         tokio::join!(self.supervise(&ensemble), self.learn_lag(&ensemble));
     }
 
     /// Asks for a short session, and closes it again. A long one suggests a long tick, so that the lease would
     /// be renewed more often than it needs.
-    async fn learn_lag(&self, ensemble: &Ensemble) {
+    async fn learn_lag(&self, ensemble: &ZookeeperEnsemble) {
         // Most short jobs have ended by then.
-        sleep(PATIENCE).await;
-        let link = Arc::clone(&self.link.borrow());
-        let is_worthwhile = link.layout == Layout::Followers && link.timeout > SHORT_SESSION;
-        let address = link.address.to_string();
-        drop(link);
+        sleep(REQUEST_TIMEOUT).await;
+        let connection = Arc::clone(&self.connection.borrow());
+        let is_worthwhile =
+            connection.layout == EnsembleLayout::Followers && connection.timeout > SHORT_SESSION;
+        let address = connection.address.to_string();
+        drop(connection);
         if is_worthwhile && let Ok(client) = ensemble.connector(SHORT_SESSION).connect(&address).await {
-            self.link.borrow().note_shortest(client.session_timeout());
+            self.connection
+                .borrow()
+                .record_shortest_session(client.session_timeout());
         }
     }
 
-    async fn supervise(&self, ensemble: &Ensemble) {
+    async fn supervise(&self, ensemble: &ZookeeperEnsemble) {
         loop {
-            let (link, began) = (Arc::clone(&self.link.borrow()), Instant::now());
+            let (connection, began) = (Arc::clone(&self.connection.borrow()), Instant::now());
             let moved = tokio::select! {
                 biased;
-                () = self.beat(&link) => None,
-                moved = self.move_on(ensemble, &link) => Some(moved),
+                () = self.heartbeat(&connection) => None,
+                moved = self.move_session(ensemble, &connection) => Some(moved),
             };
             match moved {
-                None => sleep_until(began + self.pace.beat).await,
-                Some(Ok(link)) => drop(self.link.send_replace(Arc::new(link))),
-                Some(Err(trouble)) => return drop(self.end.send_replace(Some(trouble))),
+                None => sleep_until(began + self.timing.heartbeat).await,
+                Some(Ok(connection)) => drop(self.connection.send_replace(Arc::new(connection))),
+                Some(Err(error)) => return drop(self.end.send_replace(Some(error))),
             }
         }
     }
 
     /// Touches the session until the member answers.
-    async fn beat(&self, link: &Link) {
+    async fn heartbeat(&self, connection: &ZookeeperConnection) {
         loop {
             let began = Instant::now();
-            if link.is_connected() && link.beat().await.is_ok() {
+            if connection.is_connected() && connection.heartbeat().await.is_ok() {
                 let mut trips = self.trips.lock();
                 *trips = [trips[1], began.elapsed()];
                 return;
             }
-            sleep(AGAIN).await;
+            sleep(RETRY_PAUSE).await;
         }
     }
 
     /// Gives the member its time, and then looks for another one until the session has ended.
-    async fn move_on(&self, ensemble: &Ensemble, link: &Link) -> Result<Link, Trouble> {
-        sleep(self.patience()).await;
-        let search = Search {
+    async fn move_session(
+        &self,
+        ensemble: &ZookeeperEnsemble,
+        connection: &ZookeeperConnection,
+    ) -> Result<ZookeeperConnection, LockError> {
+        sleep(self.silence_max()).await;
+        let search = MemberSearch {
             ensemble,
-            timeout: self.pace.timeout,
-            from: Some(link),
-            stagger: 2 * self.patience(),
+            timeout: self.timing.timeout,
+            from: Some(connection),
+            stagger: 2 * self.silence_max(),
         };
         loop {
-            match search.run(link.host + 1).await {
-                Err(Trouble::Away(_)) => sleep(Pause::jittered(self.pace.beat)).await,
+            match search.run(connection.host + 1).await {
+                Err(LockError::Away(_)) => sleep(Backoff::jittered(self.timing.heartbeat)).await,
                 moved => return moved,
             }
         }
     }
 
     /// A slow service is slow each time. One late answer says nothing about the next.
-    fn patience(&self) -> Duration {
+    fn silence_max(&self) -> Duration {
         let [before, last] = *self.trips.lock();
-        self.pace.patience.max(2 * before.min(last))
+        self.timing.silence_max.max(2 * before.min(last))
     }
 }
 
 /// Whether the error is about the connection. The client library also calls a session expired when it gives
 /// up by itself, so only the answer to a new connection ends a session.
-fn is_passing(error: &Error) -> bool {
+fn is_transient(error: &Error) -> bool {
     matches!(
         error,
         Error::ConnectionLoss
@@ -284,4 +302,4 @@ fn is_passing(error: &Error) -> bool {
 
 /// New sessions don't disturb each other, so the next member can be asked early.
 const FIRST_STAGGER: Duration = Duration::from_millis(300);
-const AGAIN: Duration = Duration::from_millis(20);
+const RETRY_PAUSE: Duration = Duration::from_millis(20);

@@ -7,22 +7,22 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::Ensemble;
-use super::link::{Layout, Link, SHORT_SESSION};
+use super::ZookeeperEnsemble;
+use super::connection::{EnsembleLayout, SHORT_SESSION, ZookeeperConnection};
 use crate::clients::warnings::warn;
-use crate::locks::servers::{PATIENCE, within};
+use crate::locks::hedging::{REQUEST_TIMEOUT, within};
 
 /// Returns at once. The warnings come when the server has answered.
-pub(super) fn check(ensemble: &Ensemble, link: &Link) {
-    let (address, layout, timeout) = (link.address, link.layout, link.timeout);
-    if layout == Layout::Standalone && ensemble.hosts.iter().any(|host| *host != ensemble.hosts[0]) {
+pub(super) fn check(ensemble: &ZookeeperEnsemble, connection: &ZookeeperConnection) {
+    let (address, layout, timeout) = (connection.address, connection.layout, connection.timeout);
+    if layout == EnsembleLayout::Standalone && ensemble.hosts.iter().any(|host| *host != ensemble.hosts[0]) {
         warn(&format!(
             "the URL names several servers, but ZooKeeper at {address} runs standalone, so each server has \
              locks and tokens of its own; name only one, or join them with server.N lines in zoo.cfg"
         ));
     }
     tokio::spawn(async move {
-        if let Ok(settings) = within(2 * PATIENCE, read(address)).await {
+        if let Ok(settings) = within(2 * REQUEST_TIMEOUT, read(address)).await {
             warnings(&settings, layout, timeout)
                 .iter()
                 .for_each(|text| warn(text));
@@ -38,7 +38,7 @@ async fn read(address: SocketAddr) -> std::io::Result<String> {
     Ok(text)
 }
 
-fn warnings(settings: &str, layout: Layout, timeout: Duration) -> Vec<String> {
+fn warnings(settings: &str, layout: EnsembleLayout, timeout: Duration) -> Vec<String> {
     let all = || settings.lines().filter_map(|line| line.split_once('='));
     let is_temporary = |folder: &str| TEMPORARY.iter().any(|start| folder.starts_with(start));
     let folder = all().find(|(name, value)| matches!(*name, "dataDir" | "dataLogDir") && is_temporary(value));
@@ -53,7 +53,8 @@ fn warnings(settings: &str, layout: Layout, timeout: Duration) -> Vec<String> {
         Some(Duration::from_millis(millis.parse().ok()?))
     };
     let shortest = timeout.min(SHORT_SESSION.max(time("minSessionTimeout").unwrap_or_default()));
-    let is_too_long = |tick: &Duration| layout != Layout::Standalone && *tick / 2 > layout.lag(shortest);
+    let is_too_long =
+        |tick: &Duration| layout != EnsembleLayout::Standalone && *tick / 2 > layout.lag(shortest);
     let tick = time("tickTime").filter(is_too_long).map(|tick| {
         format!(
             "ZooKeeper has tickTime={} and a minSessionTimeout of less than two ticks, so a renewal may reach \
@@ -71,7 +72,7 @@ const TEXT_MAX: u64 = 64 * 1024;
 mod tests {
     use std::time::Duration;
 
-    use super::{Layout, warnings};
+    use super::{EnsembleLayout, warnings};
 
     #[test]
     fn only_a_tick_that_is_too_long_for_the_session_is_warned_of() {
@@ -81,9 +82,9 @@ mod tests {
             );
             warnings(&settings, layout, Duration::from_secs(seconds)).len()
         };
-        assert_eq!(count(2000, Layout::Followers, 3), 0);
-        assert_eq!(count(6000, Layout::Followers, 12), 0);
-        assert_eq!(count(6000, Layout::Followers, 5), 1);
-        assert_eq!(count(6000, Layout::Standalone, 5), 0);
+        assert_eq!(count(2000, EnsembleLayout::Followers, 3), 0);
+        assert_eq!(count(6000, EnsembleLayout::Followers, 12), 0);
+        assert_eq!(count(6000, EnsembleLayout::Followers, 5), 1);
+        assert_eq!(count(6000, EnsembleLayout::Standalone, 5), 0);
     }
 }

@@ -6,22 +6,22 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::clients::versions::ServerVersion;
-use crate::clients::warnings::ask_version_once;
+use crate::clients::warnings::check_version_once;
 
 pub(super) fn check(address: SocketAddr) {
-    ask_version_once(&address.to_string(), || ask(address));
+    check_version_once(&address.to_string(), || fetch_version(address));
 }
 
-async fn ask(address: SocketAddr) -> Option<ServerVersion> {
+async fn fetch_version(address: SocketAddr) -> Option<ServerVersion> {
     let mut socket = TcpStream::connect(address).await.ok()?;
     socket.write_all(b"srvr").await.ok()?;
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     socket
-        .take(ANSWER_BYTES_MAX)
-        .read_to_end(&mut answer)
+        .take(RESPONSE_BYTES_MAX)
+        .read_to_end(&mut response)
         .await
         .ok()?;
-    ServerVersion::of_zookeeper(&String::from_utf8_lossy(&answer))
+    ServerVersion::of_zookeeper(&String::from_utf8_lossy(&response))
 }
 
-const ANSWER_BYTES_MAX: u64 = 4096;
+const RESPONSE_BYTES_MAX: u64 = 4096;

@@ -8,10 +8,10 @@ use parking_lot::Mutex;
 
 /// All such writes of one keeper, the oldest first.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct AbandonedWrites(Arc<Mutex<BTreeMap<u64, Write>>>);
+pub(crate) struct AbandonedWrites(Arc<Mutex<BTreeMap<u64, AbandonedEntry>>>);
 
 #[derive(Debug)]
-struct Write {
+struct AbandonedEntry {
     resources: Vec<String>,
     /// The request and the cure, for operators.
     description: String,
@@ -30,7 +30,7 @@ impl AbandonedWrites {
         let number = all.last_key_value().map_or(0, |(last, _)| last + 1);
         all.insert(
             number,
-            Write {
+            AbandonedEntry {
                 resources,
                 description,
             },

@@ -8,15 +8,15 @@ use std::task::Waker;
 use tokio::sync::oneshot;
 
 use super::Fence;
-use super::raises::Source;
-use crate::decide::fence::Core;
+use super::raises::TokenOrigin;
+use crate::decide::fence::FenceCore;
 use crate::decide::resource::ResourceMachine;
-use crate::marks::ledger::Audit;
+use crate::marks::ledger::ResetAudit;
 
 /// The active state of one fence, under its entry's mutex.
 #[derive(Debug)]
 pub struct ActiveFence {
-    pub(super) machine: ResourceMachine<Source>,
+    pub(super) machine: ResourceMachine<TokenOrigin>,
     /// The resource's name, once a request has told it. Every raise does.
     pub name: Option<Arc<str>>,
     /// Requests refused here since the start.
@@ -24,13 +24,13 @@ pub struct ActiveFence {
     /// Whether the ledger's last answer was a failure.
     pub unstored: bool,
     pub reset: Option<PendingReset>,
-    waiters: Vec<Waiter>,
+    waiters: Vec<FenceWaiter>,
 }
 
 /// A reset that is not durable yet.
 #[derive(Debug)]
 pub struct PendingReset {
-    pub audit: Audit,
+    pub audit: ResetAudit,
     pub done: oneshot::Sender<ResetEnd>,
 }
 
@@ -43,7 +43,7 @@ pub enum ResetEnd {
 
 /// A request that is woken when the fence moves.
 #[derive(Debug)]
-struct Waiter {
+struct FenceWaiter {
     id: WaiterId,
     kind: WaiterKind,
     waker: Waker,
@@ -77,7 +77,7 @@ impl WaiterId {
 }
 
 impl ActiveFence {
-    fn new(machine: ResourceMachine<Source>) -> ActiveFence {
+    fn new(machine: ResourceMachine<TokenOrigin>) -> ActiveFence {
         ActiveFence {
             machine,
             name: None,
@@ -88,7 +88,7 @@ impl ActiveFence {
         }
     }
 
-    pub(super) fn core(&self) -> &Core {
+    pub(super) fn core(&self) -> &FenceCore {
         self.machine.core()
     }
 
@@ -110,7 +110,7 @@ impl ActiveFence {
         }
         let new = WaiterId::new();
         *id = Some(new);
-        self.waiters.push(Waiter {
+        self.waiters.push(FenceWaiter {
             id: new,
             kind,
             waker: waker.clone(),
@@ -134,7 +134,7 @@ impl ActiveFence {
     }
 
     /// Tells the operator how the reset has ended, and returns its entry in the audit trail.
-    pub fn finish_reset(&mut self, end: ResetEnd) -> Option<Audit> {
+    pub fn finish_reset(&mut self, end: ResetEnd) -> Option<ResetAudit> {
         let reset = self.reset.take()?;
         // It fails if the operator has gone, and then no answer is needed.
         let _gone = reset.done.send(end);
@@ -143,21 +143,21 @@ impl ActiveFence {
 }
 
 /// The active state of `fence`. If there is none, it is made from the fence's door.
-pub fn open<'g>(slot: &'g mut Option<Box<ActiveFence>>, fence: &Fence<'_>) -> &'g mut ActiveFence {
+pub fn get_or_create<'g>(slot: &'g mut Option<Box<ActiveFence>>, fence: &Fence<'_>) -> &'g mut ActiveFence {
     slot.get_or_insert_with(|| Box::new(ActiveFence::new(ResourceMachine::new(&fence.door))))
 }
 
 /// Takes a waiter off the fence's list.
-pub fn forget(fence: &Fence<'_>, id: WaiterId) {
+pub fn remove_waiter(fence: &Fence<'_>, id: WaiterId) {
     let mut slot = fence.active();
     if let Some(active) = slot.as_deref_mut() {
         active.waiters.retain(|s| s.id != id);
-        rest(&mut slot);
+        drop_if_idle(&mut slot);
     }
 }
 
 /// Drops the active state if no information is lost with it.
-pub fn rest(slot: &mut Option<Box<ActiveFence>>) {
+pub fn drop_if_idle(slot: &mut Option<Box<ActiveFence>>) {
     if slot
         .as_ref()
         .is_some_and(|s| s.machine.can_be_dropped() && s.waiters.is_empty() && s.refused == 0)

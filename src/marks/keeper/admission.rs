@@ -11,26 +11,26 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Sleep, sleep};
 
 use super::active::{self, ActiveFence, WaiterId, WaiterKind};
-use super::ask::{Ask, Refused};
-use super::confirmation::Confirmation;
-use super::effects::Deferred;
+use super::claim::{AdmissionError, FenceClaim};
+use super::confirmation::TokenConfirmation;
+use super::effects::DeferredEffects;
 use super::fence_ref::FenceRef;
 use super::flight::Flight;
-use super::ownership::LapseWaiter;
-use super::raises::{Access, OfferFlag, Source};
+use super::ownership::ExpiryWaiter;
+use super::raises::{ProposalFlag, ResourceAccess, TokenOrigin};
 use super::transition::KeeperContext;
 use super::{Fence, Keeper};
-use crate::decide::fence::{Arrival, Claim, Step};
+use crate::decide::fence::{ArrivalDecision, Claim, FenceStep};
 use crate::decide::resource::{
-    self, ArrivalOutcome, ArrivalPart, ArrivingRequest, ResourceEffect, Transition,
+    self, ArrivalOutcome, ArrivalPart, ArrivingRequest, ResourceEffect, ResourceTransition,
 };
-use crate::observe::Warnings;
-use crate::observe::events::Actor;
-use crate::observe::statement::{Stated, Statement};
+use crate::observe::ListenerWarnings;
+use crate::observe::events::RaiseSource;
+use crate::observe::statement::{ClientStatement, RawStatement};
 
 /// An admitted request.
 #[derive(Debug)]
-pub struct Admitted<'k> {
+pub struct AdmittedFlight<'k> {
     /// The right to send the request.
     pub flight: Flight<'k>,
     /// Whether the request was the first with its token.
@@ -39,20 +39,20 @@ pub struct Admitted<'k> {
 
 /// A raise or a join that a request has started.
 #[derive(Debug)]
-pub(crate) struct Begun {
+pub(crate) struct StartedRaise {
     is_raise: bool,
-    offer_flag: Option<OfferFlag>,
+    proposal_flag: Option<ProposalFlag>,
 }
 
-impl Begun {
+impl StartedRaise {
     /// Whether the request's token is known by now to be the first of its kind.
     pub(crate) fn has_raised(&self) -> bool {
-        self.is_raise || self.offer_flag.as_ref().is_some_and(OfferFlag::is_set)
+        self.is_raise || self.proposal_flag.as_ref().is_some_and(ProposalFlag::is_set)
     }
 
-    /// Whether [`Begun::has_raised`] is true, or can become so.
+    /// Whether [`StartedRaise::has_raised`] is true, or can become so.
     pub(crate) fn may_raise(&self) -> bool {
-        self.is_raise || self.offer_flag.is_some()
+        self.is_raise || self.proposal_flag.is_some()
     }
 }
 
@@ -79,33 +79,36 @@ impl Keeper {
     #[must_use]
     pub fn admit<'k, 'a>(
         self: &'k Arc<Self>,
-        asks: &'a [Ask<'a>],
+        claims: &'a [FenceClaim<'a>],
         wait_limit: &'a WaitLimit,
         write: bool,
-        by: Actor,
-    ) -> Admission<'k, 'a> {
-        let mut waits: SmallVec<[Wait<'k>; 1]> = asks
+        by: RaiseSource,
+    ) -> PendingAdmission<'k, 'a> {
+        let mut waits: SmallVec<[FenceWait<'k>; 1]> = claims
             .iter()
             .enumerate()
-            .map(|(index, ask)| Wait {
-                fence: self.fences.table.get_or_bare(self.fences.key(ask.name)),
+            .map(|(index, fence_claim)| FenceWait {
+                fence: self.fences.table.get_or_insert(self.fences.key(fence_claim.name)),
                 index,
-                access: Access::of(write || by == Actor::Operator, false),
+                access: ResourceAccess::of(write || by == RaiseSource::Operator, false),
                 waiter: None,
             })
             .collect();
         waits.sort_by_key(|wait| wait.fence.key()); // all requests take the fences' locks in this order
-        Admission {
+        PendingAdmission {
             keeper: self,
-            lapse: self.ownership.lapse_waiter(),
-            asks,
+            expiry: self.ownership.expiry_waiter(),
+            claims,
             waits,
             wait_limit,
             permit: None,
             pause: None,
-            confirmation: Confirmation::new(self.issuers.get().filter(|_| by != Actor::Operator), asks),
-            request: ArrivingRequest::new(by == Actor::Operator),
-            offer_flag: None,
+            confirmation: TokenConfirmation::new(
+                self.issuers.get().filter(|_| by != RaiseSource::Operator),
+                claims,
+            ),
+            request: ArrivingRequest::new(by == RaiseSource::Operator),
+            proposal_flag: None,
             raised: false,
             write,
             by,
@@ -115,7 +118,7 @@ impl Keeper {
     }
 
     /// How far the change of this resource's mark is, if requests wait for it.
-    pub(crate) fn step_with_waiters(&self, resource: &str) -> Option<Step> {
+    pub(crate) fn step_with_waiters(&self, resource: &str) -> Option<FenceStep> {
         let fence = self.fences.get(resource)?;
         let slot = fence.active();
         let active = slot.as_ref()?;
@@ -125,48 +128,52 @@ impl Keeper {
 
 /// A request that waits for its flight; see [`Keeper::admit`].
 #[derive(Debug)]
-pub struct Admission<'k, 'a> {
+pub struct PendingAdmission<'k, 'a> {
     keeper: &'k Arc<Keeper>,
     /// Wakes the request when ownership lapses, if it can.
-    lapse: Option<LapseWaiter>,
-    asks: &'a [Ask<'a>],
-    waits: SmallVec<[Wait<'k>; 1]>,
+    expiry: Option<ExpiryWaiter>,
+    claims: &'a [FenceClaim<'a>],
+    waits: SmallVec<[FenceWait<'k>; 1]>,
     wait_limit: &'a WaitLimit,
     /// This request's place in `wait_limit`.
     permit: Option<SemaphorePermit<'a>>,
     /// See [`pause_after`].
     pause: Option<Pin<Box<Sleep>>>,
-    confirmation: Confirmation,
+    confirmation: TokenConfirmation,
     request: ArrivingRequest,
-    offer_flag: Option<OfferFlag>,
+    proposal_flag: Option<ProposalFlag>,
     raised: bool,
     write: bool,
-    by: Actor,
-    statement: Option<Arc<Statement>>,
-    warnings: Option<&'a Warnings>,
+    by: RaiseSource,
+    statement: Option<Arc<ClientStatement>>,
+    warnings: Option<&'a ListenerWarnings>,
 }
 
 #[derive(Debug)]
-struct Wait<'k> {
+struct FenceWait<'k> {
     fence: Fence<'k>,
     /// The ask of this fence.
     index: usize,
-    access: Access,
+    access: ResourceAccess,
     waiter: Option<WaiterId>,
 }
 
-impl<'a> Admission<'_, 'a> {
+impl<'a> PendingAdmission<'_, 'a> {
     /// Says where a warning about the request's tokens goes.
-    pub(crate) fn warning_to(mut self, warnings: &'a Warnings) -> Self {
+    pub(crate) fn with_warnings(mut self, warnings: &'a ListenerWarnings) -> Self {
         self.warnings = Some(warnings);
         self
     }
 }
 
-impl<'k> Admission<'k, '_> {
+impl<'k> PendingAdmission<'k, '_> {
     /// Adds what a raise remembers of the request: the client's statement, and for each ask what the request
     /// does with its resource.
-    pub(crate) fn described(mut self, stated: &Stated, access: impl Fn(usize) -> Access) -> Self {
+    pub(crate) fn with_description(
+        mut self,
+        stated: &RawStatement,
+        access: impl Fn(usize) -> ResourceAccess,
+    ) -> Self {
         self.statement = stated.decoded();
         for wait in &mut self.waits {
             wait.access = access(wait.index);
@@ -177,9 +184,9 @@ impl<'k> Admission<'k, '_> {
     /// Arrives at the fences, for the first time or again.
     ///
     /// Pending means that the waker is registered with each of them, or with a pause.
-    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Admitted<'k>, Refused>> {
-        if self.is_lapsed(cx) {
-            return Poll::Ready(Err(Refused::NotOwner));
+    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<AdmittedFlight<'k>, AdmissionError>> {
+        if self.is_expired(cx) {
+            return Poll::Ready(Err(AdmissionError::NotOwner));
         }
         if let Some(pause) = &mut self.pause {
             ready!(pause.as_mut().poll(cx));
@@ -194,17 +201,17 @@ impl<'k> Admission<'k, '_> {
             let (outcome, deferred) = self.arrive(cx.waker());
             self.carry_out(deferred);
             match outcome {
-                ArrivalOutcome::Compared(arrival) | ArrivalOutcome::Away(arrival) => break arrival,
+                ArrivalOutcome::Compared(arrival) | ArrivalOutcome::Unjoined(arrival) => break arrival,
                 ArrivalOutcome::Unconfirmed(parts) => {
                     let needed = parts.into_iter().map(|part| self.waits[part].index);
-                    self.confirmation.ask(self.asks, needed);
+                    self.confirmation.query(self.claims, needed);
                 }
             }
         };
-        if let Some(refused) = Refused::of(arrival, |part| self.waits[part].index) {
+        if let Some(refused) = AdmissionError::of(arrival, |part| self.waits[part].index) {
             return Poll::Ready(Err(refused));
         }
-        let Arrival::Waits { raised } = arrival else {
+        let ArrivalDecision::Waits { raised } = arrival else {
             return Poll::Ready(Ok(self.admitted()));
         };
         self.raised |= raised;
@@ -213,33 +220,33 @@ impl<'k> Admission<'k, '_> {
     }
 
     /// Arrives at all fences under their locks. Returns what is left to do for each fence.
-    fn arrive(&mut self, waker: &Waker) -> (ArrivalOutcome, SmallVec<[Deferred; 1]>) {
+    fn arrive(&mut self, waker: &Waker) -> (ArrivalOutcome, SmallVec<[DeferredEffects; 1]>) {
         let keeper = self.keeper;
         let mut locked: SmallVec<[_; 1]> = SmallVec::new();
         let mut accesses: SmallVec<[_; 8]> = SmallVec::new();
         for wait in &mut self.waits {
             wait.fence.door.touch();
             let mut slot = wait.fence.active();
-            let ask = &self.asks[wait.index];
-            accesses.push((ask, wait.access));
-            active::open(&mut slot, &wait.fence).set_name(ask.name);
-            locked.push(LockedWait {
+            let fence_claim = &self.claims[wait.index];
+            accesses.push((fence_claim, wait.access));
+            active::get_or_create(&mut slot, &wait.fence).set_name(fence_claim.name);
+            locked.push(LockedFenceWait {
                 slot,
                 fence: &wait.fence,
-                ask,
+                fence_claim,
                 access: wait.access,
-                is_unconfirmed: self.confirmation.is_unasked(wait.index),
+                is_unconfirmed: self.confirmation.needs_query(wait.index),
                 waiter: &mut wait.waiter,
             });
         }
         let statement = self.statement.as_ref();
         let origin = |part: usize| {
-            let (ask, access) = accesses[part];
-            let Claim::Token(token) = ask.claim else {
+            let (fence_claim, access) = accesses[part];
+            let Claim::Token(token) = fence_claim.claim else {
                 unreachable!("the machine asks only for the origin of a token")
             };
             let raiser = keeper.raises.raiser(statement, access);
-            keeper.raises.source(token, ask.format, self.by, raiser)
+            keeper.raises.origin(token, fence_claim.format, self.by, raiser)
         };
         let mut parts: SmallVec<[_; 1]> = locked.iter_mut().map(|wait| wait.as_part(keeper)).collect();
         let outcome = resource::arrive(&mut parts, &mut self.request, origin, keeper.clock.now());
@@ -251,71 +258,71 @@ impl<'k> Admission<'k, '_> {
         (outcome, deferred)
     }
 
-    fn carry_out(&mut self, deferred: SmallVec<[Deferred; 1]>) {
+    fn carry_out(&mut self, deferred: SmallVec<[DeferredEffects; 1]>) {
         for (wait, mut deferred) in self.waits.iter().zip(deferred) {
             if deferred.has_raised {
-                self.check_order(&self.asks[wait.index]);
+                self.check_order(&self.claims[wait.index]);
             }
-            if deferred.has_offer {
-                deferred.offer_flag = Some(self.offer_flag.get_or_insert_default().clone());
+            if deferred.has_proposal {
+                deferred.proposal_flag = Some(self.proposal_flag.get_or_insert_default().clone());
             }
             self.keeper.carry_out(&wait.fence, deferred);
         }
     }
 
     /// The request has raised the mark of this ask.
-    fn check_order(&self, ask: &Ask<'_>) {
-        if let (Some(warnings), Actor::Client(client), Claim::Token(token)) =
-            (self.warnings, self.by, ask.claim)
-            && let Some(earlier) = self.keeper.token_order.note_raise(ask)
+    fn check_order(&self, fence_claim: &FenceClaim<'_>) {
+        if let (Some(warnings), RaiseSource::Client(client), Claim::Token(token)) =
+            (self.warnings, self.by, fence_claim.claim)
+            && let Some(earlier) = self.keeper.token_order.record_raise(fence_claim)
         {
-            let [token, earlier] = [token, earlier].map(|token| ask.format.show(token));
+            let [token, earlier] = [token, earlier].map(|token| fence_claim.format.show(token));
             warnings.unordered_token(
-                format!("{} with token {token}, after token {earlier}", ask.name),
+                format!("{} with token {token}, after token {earlier}", fence_claim.name),
                 client,
             );
         }
     }
 
-    fn admitted(&mut self) -> Admitted<'k> {
-        if let [ask] = self.asks
+    fn admitted(&mut self) -> AdmittedFlight<'k> {
+        if let [fence_claim] = self.claims
             && !self.raised
             && self.has_join_raised()
         {
-            self.check_order(ask);
+            self.check_order(fence_claim);
         }
-        self.leave();
+        self.unregister();
         self.waits.sort_by_key(|wait| wait.index);
         let fence_refs = self
             .waits
             .drain(..)
-            .inspect(|wait| self.keeper.fences.brief.note_admission(&wait.fence))
-            .map(|wait| FenceRef::new(wait.fence, self.asks[wait.index].claim))
+            .inspect(|wait| self.keeper.fences.eager_releases.record_admission(&wait.fence))
+            .map(|wait| FenceRef::new(wait.fence, self.claims[wait.index].claim))
             .collect();
-        Admitted {
+        AdmittedFlight {
             flight: Flight::new(self.keeper, fence_refs, self.write),
             raised: self.raised || self.has_join_raised(),
         }
     }
 
-    fn is_lapsed(&mut self, cx: &mut Context<'_>) -> bool {
+    fn is_expired(&mut self, cx: &mut Context<'_>) -> bool {
         !self.keeper.is_owner()
             || self
-                .lapse
+                .expiry
                 .as_mut()
-                .is_some_and(|lapse| lapse.poll_lapsed(cx).is_ready())
+                .is_some_and(|expiry| expiry.poll_expired(cx).is_ready())
     }
 
     /// What the request has started, which goes on without it.
-    pub(crate) fn begun(&self) -> Option<Begun> {
-        (self.raised || self.request.has_waited_for_join()).then(|| Begun {
+    pub(crate) fn started_raise(&self) -> Option<StartedRaise> {
+        (self.raised || self.request.has_waited_for_join()).then(|| StartedRaise {
             is_raise: self.raised,
-            offer_flag: self.offer_flag.clone(),
+            proposal_flag: self.proposal_flag.clone(),
         })
     }
 
     fn has_join_raised(&self) -> bool {
-        self.offer_flag.as_ref().is_some_and(OfferFlag::is_set)
+        self.proposal_flag.as_ref().is_some_and(ProposalFlag::is_set)
     }
 
     /// The ask for which the request waits for a lock service, if it does.
@@ -326,53 +333,53 @@ impl<'k> Admission<'k, '_> {
 
     /// Whether the request waits for the ledger, and not for older flights.
     #[must_use]
-    pub fn waits_for_the_store(&self) -> bool {
+    pub fn waits_for_ledger(&self) -> bool {
         self.waits.iter().any(|wait| {
             let step = wait.fence.active().as_ref().map(|active| active.core().step());
-            let name = self.asks[wait.index].name;
+            let name = self.claims[wait.index].name;
             match step {
-                Some(Step::Committing(_)) => self.keeper.doubts.waits_for_gates(name).is_none(),
-                Some(Step::Unstored { .. }) => true,
-                Some(Step::Open) => wait.fence.door.is_away(),
-                Some(Step::Draining) | None => false,
+                Some(FenceStep::Committing(_)) => self.keeper.doubts.waits_for_gates(name).is_none(),
+                Some(FenceStep::Unstored { .. }) => true,
+                Some(FenceStep::Open) => wait.fence.door.is_unjoined(),
+                Some(FenceStep::Draining) | None => false,
             }
         })
     }
 
     /// Frees the place in `wait_limit` and the places in the fences' lists of waiters.
-    fn leave(&mut self) {
+    fn unregister(&mut self) {
         self.permit = None;
         for wait in &mut self.waits {
             if let Some(id) = wait.waiter.take() {
-                active::forget(&wait.fence, id);
+                active::remove_waiter(&wait.fence, id);
             }
         }
     }
 }
 
-impl Drop for Admission<'_, '_> {
+impl Drop for PendingAdmission<'_, '_> {
     fn drop(&mut self) {
-        self.leave();
+        self.unregister();
     }
 }
 
-/// A [`Wait`] whose fence is locked, and has its active state.
-struct LockedWait<'w, 'k> {
+/// A [`FenceWait`] whose fence is locked, and has its active state.
+struct LockedFenceWait<'w, 'k> {
     slot: MappedMutexGuard<'w, Option<Box<ActiveFence>>>,
     fence: &'w Fence<'k>,
-    ask: &'w Ask<'w>,
-    access: Access,
+    fence_claim: &'w FenceClaim<'w>,
+    access: ResourceAccess,
     is_unconfirmed: bool,
     waiter: &'w mut Option<WaiterId>,
 }
 
-impl LockedWait<'_, '_> {
-    fn as_part<'p>(&'p mut self, keeper: &'p Keeper) -> ArrivalPart<'p, Source, KeeperContext<'p>> {
-        let machine = &mut active::open(&mut self.slot, self.fence).machine;
-        let context = KeeperContext::new(keeper, self.fence, Some(self.ask.name));
+impl LockedFenceWait<'_, '_> {
+    fn as_part<'p>(&'p mut self, keeper: &'p Keeper) -> ArrivalPart<'p, TokenOrigin, KeeperContext<'p>> {
+        let machine = &mut active::get_or_create(&mut self.slot, self.fence).machine;
+        let context = KeeperContext::new(keeper, self.fence, Some(self.fence_claim.name));
         ArrivalPart {
-            transition: Transition::new(machine, &self.fence.door, context),
-            purpose: self.ask.purpose(),
+            transition: ResourceTransition::new(machine, &self.fence.door, context),
+            purpose: self.fence_claim.purpose(),
             is_unconfirmed: self.is_unconfirmed,
         }
     }
@@ -381,21 +388,21 @@ impl LockedWait<'_, '_> {
     fn finish(
         &mut self,
         keeper: &Keeper,
-        effects: Vec<ResourceEffect<Source>>,
+        effects: Vec<ResourceEffect<TokenOrigin>>,
         outcome: &ArrivalOutcome,
         waker: &Waker,
-    ) -> Deferred {
-        let active = active::open(&mut self.slot, self.fence);
+    ) -> DeferredEffects {
+        let active = active::get_or_create(&mut self.slot, self.fence);
         // Before this request registers itself, since it need not wake itself.
         let deferred = keeper.defer(self.fence, active, effects);
-        let is_holder = outcome.has_accepted_tokens() && !self.ask.is_bare();
-        if deferred.has_raised || deferred.has_occupied || is_holder && self.access != Access::Read {
-            self.fence.set_only_read(self.access == Access::Read);
+        let is_holder = outcome.has_accepted_tokens() && !self.fence_claim.has_no_token();
+        if deferred.has_raised || deferred.has_occupied || is_holder && self.access != ResourceAccess::Read {
+            self.fence.set_only_read(self.access == ResourceAccess::Read);
         }
         if outcome.has_to_wait() {
             active.register(self.waiter, WaiterKind::Waiting, waker);
         }
-        active::rest(&mut self.slot);
+        active::drop_if_idle(&mut self.slot);
         deferred
     }
 }

@@ -7,49 +7,57 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-use super::{Issuers, Keeper};
-use crate::base::per_thread::{Apart, PerThread};
-use crate::decide::rules::Forgetting;
-use crate::marks::ledger::Memos;
-use crate::marks::ledger::etcd::Health;
+use super::{Keeper, TokenIssuers};
+use crate::base::per_thread::{CachePadded, PerThread};
+use crate::decide::rules::ForgetPolicy;
+use crate::marks::ledger::MetadataStore;
+use crate::marks::ledger::etcd::EtcdHealth;
 
 /// The present keeper. Another keeper may replace it.
 #[derive(Debug)]
 pub struct CurrentKeeper {
     keeper: ArcSwap<PerThread<LocalKeeper>>,
-    forgetting: Mutex<Arc<Forgetting>>,
-    memos: Arc<Memos>,
-    etcd: Health,
+    forgetting: Mutex<Arc<ForgetPolicy>>,
+    metadata_lists: Arc<MetadataStore>,
+    etcd: EtcdHealth,
 }
 
 /// A reference to a keeper. Its count belongs to one thread, so requests of two cores don't meet there.
-pub type LocalKeeper = Arc<Apart<Arc<Keeper>>>;
+pub type LocalKeeper = Arc<CachePadded<Arc<Keeper>>>;
 
 impl CurrentKeeper {
     /// Starts with this keeper.
     #[must_use]
     pub fn new(keeper: Arc<Keeper>) -> Arc<CurrentKeeper> {
-        CurrentKeeper::of_store(keeper, Arc::new(Memos::in_memory()), Health::default())
+        CurrentKeeper::of_ledger(
+            keeper,
+            Arc::new(MetadataStore::in_memory()),
+            EtcdHealth::default(),
+        )
     }
 
     /// The same, with the parts of the store that outlast a keeper.
-    pub(crate) fn of_store(keeper: Arc<Keeper>, memos: Arc<Memos>, etcd: Health) -> Arc<CurrentKeeper> {
+    pub(crate) fn of_ledger(
+        keeper: Arc<Keeper>,
+        metadata_lists: Arc<MetadataStore>,
+        etcd: EtcdHealth,
+    ) -> Arc<CurrentKeeper> {
         Arc::new(CurrentKeeper {
             keeper: ArcSwap::new(for_each_thread(&keeper)),
             forgetting: Mutex::default(),
-            memos,
+            metadata_lists,
             etcd,
         })
     }
 
     /// What is known about etcd and the other gates.
-    pub(crate) fn etcd(&self) -> &Health {
+    pub(crate) fn etcd(&self) -> &EtcdHealth {
         &self.etcd
     }
 
     /// The memos, which all keepers of the process share.
-    pub(crate) fn memos(&self) -> &Arc<Memos> {
-        &self.memos
+    pub(crate) fn metadata_lists(&self) -> &Arc<MetadataStore> {
+        &self.metadata_lists
     }
 
     /// The present keeper. Its flights stay with it when another keeper replaces it.
@@ -66,12 +74,12 @@ impl CurrentKeeper {
 
     /// Sets the lock services for this keeper and all later ones. It must run on the same thread as
     /// [`CurrentKeeper::replace`].
-    pub fn set_issuers(&self, issuers: Option<Arc<dyn Issuers>>) {
+    pub fn set_issuers(&self, issuers: Option<Arc<dyn TokenIssuers>>) {
         self.get().issuers.set(issuers);
     }
 
     /// Says which marks go, for this keeper and all later ones.
-    pub(crate) fn forget_by(&self, rules: Forgetting) {
+    pub(crate) fn forget_by(&self, rules: ForgetPolicy) {
         let mut present = self.forgetting.lock();
         *present = Arc::new(rules);
         let keeper = self.get();
@@ -81,7 +89,7 @@ impl CurrentKeeper {
     /// Replaces the keeper. The old one lets nothing through from now on.
     pub fn replace(&self, keeper: Arc<Keeper>) {
         keeper.issuers.set(self.get().issuers.get());
-        keeper.cases().set_upstreams(self.get().cases().upstreams());
+        keeper.orphans().set_upstreams(self.get().orphans().upstreams());
         keeper
             .doubts
             .new_names
@@ -93,5 +101,5 @@ impl CurrentKeeper {
 }
 
 fn for_each_thread(keeper: &Arc<Keeper>) -> Arc<PerThread<LocalKeeper>> {
-    Arc::new(PerThread::new(|| Arc::new(Apart(Arc::clone(keeper)))))
+    Arc::new(PerThread::new(|| Arc::new(CachePadded(Arc::clone(keeper)))))
 }

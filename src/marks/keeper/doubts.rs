@@ -2,9 +2,9 @@
 //! run that has crashed. Time settles them, or proof does. A session that is seen alive outlasts the time.
 //!
 //! One mutex guards the lists. A caller may hold the lock of a fence. While the mutex is held, this module asks the
-//! cases and [`InUse`], and tells the ledger. None of them calls back or waits for I/O.
+//! cases and [`JoinedResources`], and tells the ledger. None of them calls back or waits for I/O.
 
-mod interrupted;
+mod causes;
 #[cfg(test)]
 mod tests;
 
@@ -16,19 +16,19 @@ use std::time::{Duration, Instant};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::Mutex;
 
-pub(crate) use self::interrupted::ClosedSession;
-use self::interrupted::Interrupted;
-use super::in_use::InUse;
-use crate::decide::fence::Key;
-use crate::decide::proof::{Case, CaseRegistry, Finding, UncleanRun, Wait};
+pub(crate) use self::causes::ClosedSession;
+use self::causes::DoubtCauses;
+use super::in_use::JoinedResources;
+use crate::decide::fence::ResourceKey;
+use crate::decide::proof::{OrphanRegistry, OrphanedSession, ProbeFinding, RaiseWait, UncleanRun};
 use crate::decide::rules::NamePattern;
-use crate::marks::ledger::{Ledger, Presence};
+use crate::marks::ledger::{Ledger, UsageTracking};
 
 /// Says how long a change of a mark has to wait. It never locks or changes a fence.
-pub(crate) struct Doubts {
+pub(crate) struct DoubtTracker {
     ledger: Arc<dyn Ledger>,
-    in_use: Arc<InUse>,
-    lists: Mutex<Lists>,
+    in_use: Arc<JoinedResources>,
+    lists: Mutex<DoubtLists>,
     /// Whether a lost session may have doubts. It changes only under the mutex. Without such a session and without an
     /// unclean run, a raise needs no lock here.
     has_lost: AtomicBool,
@@ -37,27 +37,27 @@ pub(crate) struct Doubts {
     follows_lost_marks: AtomicBool,
     /// The names that a rename has brought. The run before may have written these resources under any name.
     pub(super) new_names: ArcSwap<Vec<NamePattern>>,
-    pub(super) cases: CaseRegistry,
-    pub(super) interrupted: Interrupted,
+    pub(super) orphans: OrphanRegistry,
+    pub(super) causes: DoubtCauses,
     pub(super) next_session: AtomicU64,
 }
 
 #[derive(Default)]
-struct Lists {
+struct DoubtLists {
     /// The end of each doubt. Past ones are removed from time to time.
     ends: Vec<Instant>,
     lost: Vec<LostSession>,
     /// The fences that a finding may let go on.
-    held: HashSet<Key>,
+    blocked: HashSet<ResourceKey>,
 }
 
 /// A session of this run that has not ended in good order.
 #[derive(Debug)]
 pub(super) struct LostSession {
     pub(super) number: u64,
-    pub(super) case: Arc<Case>,
+    pub(super) orphan: Arc<OrphanedSession>,
     /// The fences of its doubts, each with the doubt's end.
-    pub(super) doubts: Vec<(Key, Instant)>,
+    pub(super) doubts: Vec<(ResourceKey, Instant)>,
     /// The end of each doubt.
     pub(super) ends: Vec<Instant>,
     /// Whether other gates were asked to look for it.
@@ -68,7 +68,7 @@ pub(super) struct LostSession {
 
 /// What a change of a mark can wait for, besides ordinary answers and this gate's store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Awaited {
+pub(crate) enum RaiseBlocker {
     Session,
     EarlierRun,
     /// The same wait after `store create`.
@@ -78,18 +78,32 @@ pub(crate) enum Awaited {
     Closed(ClosedSession),
 }
 
-impl Doubts {
-    /// For a keeper whose raises may have to wait for `hold` from `begun` on.
-    pub(super) fn new(ledger: Arc<dyn Ledger>, in_use: Arc<InUse>, begun: Instant, hold: Duration) -> Doubts {
+impl DoubtTracker {
+    /// For a keeper whose raises may have to wait for `recovery_wait` from `begun` on.
+    pub(super) fn new(
+        ledger: Arc<dyn Ledger>,
+        in_use: Arc<JoinedResources>,
+        begun: Instant,
+        recovery_wait: Duration,
+    ) -> DoubtTracker {
         let sessions = ledger.footprint().sessions;
-        let cases = CaseRegistry::default();
-        let left = sessions.and_then(|sessions| sessions.left()).unwrap_or_default();
-        let unclean_run = (!hold.is_zero() || !left.sessions.is_empty())
-            .then(|| UncleanRun::new(left, begun, hold, hold.max(OUT_OF_SIGHT_MIN), &cases));
+        let orphans = OrphanRegistry::default();
+        let left = sessions
+            .and_then(|sessions| sessions.leftovers())
+            .unwrap_or_default();
+        let unclean_run = (!recovery_wait.is_zero() || !left.sessions.is_empty()).then(|| {
+            UncleanRun::new(
+                left,
+                begun,
+                recovery_wait,
+                recovery_wait.max(OUT_OF_SIGHT_MIN),
+                &orphans,
+            )
+        });
         if unclean_run.is_none() {
-            sessions.inspect(|sessions| sessions.drop_left());
+            sessions.inspect(|sessions| sessions.drop_leftovers());
         }
-        Doubts {
+        DoubtTracker {
             ledger,
             in_use,
             lists: Mutex::default(),
@@ -97,14 +111,14 @@ impl Doubts {
             unclean_run: ArcSwapOption::new(unclean_run.map(Arc::new)),
             follows_lost_marks: AtomicBool::new(false),
             new_names: ArcSwap::default(),
-            cases,
-            interrupted: Interrupted::default(),
+            orphans,
+            causes: DoubtCauses::default(),
             next_session: AtomicU64::new(0),
         }
     }
 
     /// Says that the wait at the start follows `store create`, and no crash.
-    pub(crate) fn note_lost_marks(&self) {
+    pub(crate) fn record_lost_marks(&self) {
         self.follows_lost_marks.store(true, Ordering::Relaxed);
     }
 
@@ -127,24 +141,26 @@ impl Doubts {
             .fetch_or(!session.doubts.is_empty(), Ordering::SeqCst);
         lists.lost.push(session);
         drop(lists);
-        self.cases.opened.notify_waiters();
+        self.orphans.opened.notify_waiters();
     }
 
     /// How long a change of this resource has to wait for lost sessions and for the run before. If it waits, the next
-    /// [`Doubts::close_cases`] returns its key.
-    pub(super) fn wait_of_change(&self, key: Key, resource: &str, now: Instant) -> Wait {
+    /// [`DoubtTracker::close_orphans`] returns its key.
+    pub(super) fn wait_of_change(&self, key: ResourceKey, resource: &str, now: Instant) -> RaiseWait {
         let unclean_run = self.unclean_run.load();
         if unclean_run.is_none() && !self.has_lost.load(Ordering::SeqCst) {
-            return Wait::Over;
+            return RaiseWait::Over;
         }
         let mut lists = self.lists.lock();
         // Before the findings are read, so that no later one is missed.
-        lists.held.insert(key);
-        let for_run = unclean_run.as_ref().map_or(Wait::Over, |run| {
-            run.wait(self.name_before(resource), &self.cases, now)
+        lists.blocked.insert(key);
+        let for_run = unclean_run.as_ref().map_or(RaiseWait::Over, |run| {
+            run.wait(self.name_before(resource), &self.orphans, now)
         });
-        let for_sessions = lists.lost_at(key).map(|lost| lost.case.wait(&self.cases, now));
-        for_sessions.fold(for_run, Wait::max)
+        let for_sessions = lists
+            .lost_at(key)
+            .map(|lost| lost.orphan.wait(&self.orphans, now));
+        for_sessions.fold(for_run, RaiseWait::max)
     }
 
     /// Replaces the new names. The earlier ones stay while a run that has ended counts.
@@ -169,98 +185,99 @@ impl Doubts {
     }
 
     /// Whether a lost session keeps the resource from settling, whatever the time is.
-    pub(super) fn is_held(&self, key: Key) -> bool {
-        self.is_held_at(key, Instant::now())
+    pub(super) fn is_blocked(&self, key: ResourceKey) -> bool {
+        self.is_blocked_at(key, Instant::now())
     }
 
-    pub(super) fn is_held_at(&self, key: Key, now: Instant) -> bool {
+    pub(super) fn is_blocked_at(&self, key: ResourceKey, now: Instant) -> bool {
         let outlasts = |lost: &LostSession| self.outlasts(lost, now);
         self.has_lost.load(Ordering::SeqCst) && self.lists.lock().lost_at(key).any(outlasts)
     }
 
     /// Whether raises still wait for the session, even where the time of its doubts is over.
     fn outlasts(&self, lost: &LostSession, now: Instant) -> bool {
-        lost.case.wait(&self.cases, now) > Wait::Unchecked
+        lost.orphan.wait(&self.orphans, now) > RaiseWait::Unchecked
     }
 }
 
 // ---- findings
 
-impl Doubts {
+impl DoubtTracker {
     /// Drops what nothing waits for any more, and returns the fences that were held. `prove` gets the fence and the end
     /// of each doubt that has proof. It runs without a lock.
-    pub(super) fn close_cases(&self, prove: impl Fn(Key, Instant)) -> HashSet<Key> {
+    pub(super) fn close_orphans(&self, prove: impl Fn(ResourceKey, Instant)) -> HashSet<ResourceKey> {
         let sessions = self.ledger.footprint().sessions;
         let now = Instant::now();
         for lost in self.take_closed(now) {
-            if lost.case.finding() == Some(Finding::Gone) {
+            if lost.orphan.finding() == Some(ProbeFinding::Gone) {
                 self.lists.lock().remove_ends(&lost);
                 lost.doubts.iter().rev().for_each(|&(key, end)| prove(key, end));
             }
             sessions.inspect(|sessions| sessions.erase(lost.number));
         }
         let unclean_run = self.unclean_run.load_full();
-        if unclean_run.is_some_and(|run| run.wait(None, &self.cases, now) == Wait::Over) {
+        if unclean_run.is_some_and(|run| run.wait(None, &self.orphans, now) == RaiseWait::Over) {
             self.unclean_run.store(None);
-            sessions.inspect(|sessions| sessions.drop_left());
+            sessions.inspect(|sessions| sessions.drop_leftovers());
         }
-        std::mem::take(&mut self.lists.lock().held)
+        std::mem::take(&mut self.lists.lock().blocked)
     }
 
     /// Removes the sessions that nothing waits for, and tells the ledger about the others.
     fn take_closed(&self, now: Instant) -> Vec<LostSession> {
-        let is_over = |lost: &mut LostSession| match lost.case.wait(&self.cases, now) {
-            Wait::Over => true,
-            Wait::Unchecked => lost.doubts.is_empty(),
-            Wait::Until(_) | Wait::Proof => false,
+        let is_over = |lost: &mut LostSession| match lost.orphan.wait(&self.orphans, now) {
+            RaiseWait::Over => true,
+            RaiseWait::Unchecked => lost.doubts.is_empty(),
+            RaiseWait::Until(_) | RaiseWait::Proof => false,
         };
         let mut lists = self.lists.lock();
         let closed = lists.lost.extract_if(.., is_over).collect();
         // Under the lock, so that the ledger hears the latest finding last.
-        self.tell_ledger(&mut lists.lost, now);
+        self.notify_ledger(&mut lists.lost, now);
         let has_lost = lists.lost.iter().any(|lost| !lost.doubts.is_empty());
         self.has_lost.store(has_lost, Ordering::SeqCst);
         closed
     }
 
-    fn tell_ledger(&self, open: &mut [LostSession], now: Instant) {
+    fn notify_ledger(&self, open: &mut [LostSession], now: Instant) {
         let sessions = self.ledger.footprint().sessions;
         for lost in open {
             self.share_if_unproven(lost);
-            let has_settled = lost.case.has_settled(now);
+            let has_settled = lost.orphan.has_settled(now);
             if std::mem::replace(&mut lost.has_settled, has_settled) != has_settled {
                 sessions.inspect(|sessions| sessions.settle(lost.number, has_settled));
             }
         }
         if let Some((sessions, run)) = sessions.zip(self.unclean_run.load_full()) {
-            sessions.settle_left(run.settled(now));
+            sessions.settle_leftovers(run.settled(now));
         }
     }
 
     /// Whether a session that may have had writes under way was never seen to end.
-    pub(super) fn has_open_cases(&self) -> bool {
+    pub(super) fn has_open_orphans(&self) -> bool {
         let unclean_run = self.unclean_run.load();
         let now = Instant::now();
-        let is_open =
-            |lost: &LostSession| !lost.doubts.is_empty() && lost.case.wait(&self.cases, now) != Wait::Over;
+        let is_open = |lost: &LostSession| {
+            !lost.doubts.is_empty() && lost.orphan.wait(&self.orphans, now) != RaiseWait::Over
+        };
         unclean_run
             .as_ref()
-            .is_some_and(|run| run.wait(None, &self.cases, now) != Wait::Over)
+            .is_some_and(|run| run.wait(None, &self.orphans, now) != RaiseWait::Over)
             || self.lists.lock().lost.iter().any(is_open)
     }
 }
 
 // ---- other gates
 
-impl Doubts {
+impl DoubtTracker {
     /// Comes before the gate leaves a resource: its use has told the others of these sessions until then.
-    pub(super) fn share_sessions_of(&self, key: Key) {
-        let is_shared = matches!(self.ledger.footprint().presence, Presence::Shared(_));
+    pub(super) fn share_sessions_of(&self, key: ResourceKey) {
+        let is_shared = matches!(self.ledger.footprint().usage_tracking, UsageTracking::Shared(_));
         if !is_shared || !self.has_lost.load(Ordering::SeqCst) {
             return;
         }
         for lost in &mut self.lists.lock().lost {
-            if lost.has_doubt_at(key) && lost.case.finding() != Some(Finding::Gone) {
+            if lost.has_doubt_at(key) && lost.orphan.finding() != Some(ProbeFinding::Gone) {
                 self.share(lost);
             }
         }
@@ -268,42 +285,42 @@ impl Doubts {
 
     /// Shares a session if this gate can't look for it.
     fn share_if_unproven(&self, lost: &mut LostSession) {
-        if let Wait::Until(_) | Wait::Unchecked = lost.case.wait(&self.cases, Instant::now()) {
+        if let RaiseWait::Until(_) | RaiseWait::Unchecked = lost.orphan.wait(&self.orphans, Instant::now()) {
             self.share(lost);
         }
     }
 
     /// Asks the other gates to look for a session.
     fn share(&self, lost: &mut LostSession) {
-        if let Presence::Shared(crew) = self.ledger.footprint().presence
+        if let UsageTracking::Shared(group) = self.ledger.footprint().usage_tracking
             && !lost.is_shared
             && !lost.doubts.is_empty()
-            && lost.case.session.identity.is_some()
+            && lost.orphan.session.identity.is_some()
         {
             lost.is_shared = true;
             let resources = self.in_use.ids_of(lost.doubts.iter().map(|(key, _)| *key));
-            crew.lose(lost.number, lost.case.session.clone(), resources);
+            group.publish_lost_session(lost.number, lost.orphan.session.clone(), resources);
         }
     }
 
-    pub(super) fn lost_case(&self, number: u64) -> Option<Arc<Case>> {
+    pub(super) fn lost_orphan(&self, number: u64) -> Option<Arc<OrphanedSession>> {
         let lists = self.lists.lock();
         let lost = lists.lost.iter().find(|lost| lost.number == number)?;
-        Some(Arc::clone(&lost.case))
+        Some(Arc::clone(&lost.orphan))
     }
 
     /// Which other gates a change of this resource waits for.
     pub(super) fn waits_for_gates(&self, resource: &str) -> Option<String> {
-        match self.ledger.footprint().presence {
-            Presence::Shared(crew) => crew.waits_for(resource),
-            Presence::Alone(_) | Presence::Unrecorded => None,
+        match self.ledger.footprint().usage_tracking {
+            UsageTracking::Shared(group) => group.wait_reason(resource),
+            UsageTracking::Alone(_) | UsageTracking::Unrecorded => None,
         }
     }
 }
 
 // ---- for operators, and for a stop
 
-impl Doubts {
+impl DoubtTracker {
     /// How many writes are in doubt.
     pub(super) fn count(&self) -> usize {
         let now = Instant::now();
@@ -315,15 +332,15 @@ impl Doubts {
     }
 
     /// What is left of the wait after a crash.
-    pub(super) fn hold_left(&self) -> Duration {
+    pub(super) fn recovery_wait_left(&self) -> Duration {
         let Some(unclean_run) = &*self.unclean_run.load() else {
             return Duration::ZERO;
         };
         let now = Instant::now();
-        match unclean_run.wait(None, &self.cases, now) {
-            Wait::Over | Wait::Unchecked => Duration::ZERO,
-            Wait::Until(until) => until - now,
-            Wait::Proof => unclean_run
+        match unclean_run.wait(None, &self.orphans, now) {
+            RaiseWait::Over | RaiseWait::Unchecked => Duration::ZERO,
+            RaiseWait::Until(until) => until - now,
+            RaiseWait::Proof => unclean_run
                 .until()
                 .saturating_duration_since(now)
                 .max(Duration::from_secs(1)),
@@ -332,8 +349,8 @@ impl Doubts {
 
     /// Whether writes of a run that has ended may still take effect: of the one before, or of another gate.
     pub(crate) fn has_unsettled_run(&self) -> bool {
-        !self.hold_left().is_zero()
-            || matches!(self.ledger.footprint().presence, Presence::Shared(crew) if crew.has_unsettled_gate())
+        !self.recovery_wait_left().is_zero()
+            || matches!(self.ledger.footprint().usage_tracking, UsageTracking::Shared(group) if group.has_unsettled_gate())
     }
 
     /// How long it takes until all doubts and the wait after a crash are over, if no proof comes.
@@ -342,50 +359,50 @@ impl Doubts {
         let doubts_left = last_end.map_or(Duration::ZERO, |end| {
             end.saturating_duration_since(Instant::now())
         });
-        doubts_left.max(self.hold_left())
+        doubts_left.max(self.recovery_wait_left())
     }
 
     /// What a change of this resource waits for, and why.
-    pub(super) fn awaited(&self, key: Key, resource: &str) -> Option<(Awaited, String)> {
+    pub(super) fn blocker_of(&self, key: ResourceKey, resource: &str) -> Option<(RaiseBlocker, String)> {
         let now = Instant::now();
         if let Some(why) = self.why_lost(key, now) {
-            return Some((Awaited::Session, why));
+            return Some((RaiseBlocker::Session, why));
         }
-        if let Some(awaited) = self.interrupted.why(key, now) {
-            return Some(awaited);
+        if let Some(blocker) = self.causes.why(key, now) {
+            return Some(blocker);
         }
         if let Some(why) = self.why_unclean_run(resource, now) {
             return Some(match self.follows_lost_marks.load(Ordering::Relaxed) {
                 true => (
-                    Awaited::LostMarks,
+                    RaiseBlocker::LostMarks,
                     "writes from before the loss of the marks may still take effect".to_owned(),
                 ),
-                false => (Awaited::EarlierRun, why),
+                false => (RaiseBlocker::EarlierRun, why),
             });
         }
-        Some((Awaited::Gates, self.waits_for_gates(resource)?))
+        Some((RaiseBlocker::Gates, self.waits_for_gates(resource)?))
     }
 
-    fn why_lost(&self, key: Key, now: Instant) -> Option<String> {
+    fn why_lost(&self, key: ResourceKey, now: Instant) -> Option<String> {
         let lists = self.lists.lock();
         let lost = lists
             .lost_at(key)
-            .find(|lost| lost.case.wait(&self.cases, now) > Wait::Unchecked)?;
-        Some(format!("an answer was lost, and {}", lost.case.why()))
+            .find(|lost| lost.orphan.wait(&self.orphans, now) > RaiseWait::Unchecked)?;
+        Some(format!("an answer was lost, and {}", lost.orphan.why()))
     }
 
     fn why_unclean_run(&self, resource: &str, now: Instant) -> Option<String> {
         let unclean_run = self.unclean_run.load_full()?;
-        let why = unclean_run.why(self.name_before(resource), &self.cases, now);
+        let why = unclean_run.why(self.name_before(resource), &self.orphans, now);
         let why = why.unwrap_or_else(|| "its writes may still take effect".to_owned());
-        let waits = unclean_run.wait(self.name_before(resource), &self.cases, now) > Wait::Unchecked;
+        let waits = unclean_run.wait(self.name_before(resource), &self.orphans, now) > RaiseWait::Unchecked;
         waits.then(|| format!("the run before has not stopped cleanly, and {why}"))
     }
 }
 
-impl Lists {
+impl DoubtLists {
     /// The lost sessions that have a doubt at this fence.
-    fn lost_at(&self, key: Key) -> impl Iterator<Item = &LostSession> {
+    fn lost_at(&self, key: ResourceKey) -> impl Iterator<Item = &LostSession> {
         self.lost.iter().filter(move |lost| lost.has_doubt_at(key))
     }
 
@@ -400,7 +417,7 @@ impl Lists {
 }
 
 impl LostSession {
-    fn has_doubt_at(&self, key: Key) -> bool {
+    fn has_doubt_at(&self, key: ResourceKey) -> bool {
         self.doubts.iter().any(|doubt| doubt.0 == key)
     }
 }

@@ -4,36 +4,36 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use super::active::{ActiveFence, ResetEnd, WaiterKind};
-use super::raises::{OfferFlag, Source, tell_dropped_reset};
+use super::raises::{ProposalFlag, TokenOrigin, report_dropped_reset};
 use super::{Fence, Keeper};
 use crate::base::{Moment, Token, TokenFormat};
-use crate::decide::crew::OwnChange;
-use crate::decide::fence::Key;
-use crate::decide::proof::NameId;
-use crate::decide::resource::{Notification, ResourceEffect};
-use crate::marks::ledger::{Audit, Presence, RaiseRecord, RaisedBy};
+use crate::decide::fence::ResourceKey;
+use crate::decide::membership::RequestedChange;
+use crate::decide::proof::ResourceId;
+use crate::decide::resource::{ResourceEffect, ResourceNotification};
+use crate::marks::ledger::{RaiseRecord, RaisedBy, ResetAudit, UsageTracking};
 
 /// The effects of one transition, and what they need of the fence's state after its lock is released.
 #[must_use]
-pub(super) struct Deferred {
-    effects: Vec<ResourceEffect<Source>>,
+pub(super) struct DeferredEffects {
+    effects: Vec<ResourceEffect<TokenOrigin>>,
     wakers: Vec<Waker>,
     name: Option<Arc<str>>,
     format: TokenFormat,
     /// The audit entry of the reset that goes to the ledger, or that has ended.
-    audit: Option<Box<Audit>>,
+    audit: Option<Box<ResetAudit>>,
     /// The origin of the token that goes to the ledger.
-    origin: Option<Source>,
+    origin: Option<TokenOrigin>,
     /// A request at this gate has brought a higher token.
     pub(super) has_raised: bool,
     /// A holder has come to a vacant fence.
     pub(super) has_occupied: bool,
-    /// There is a join with an offer. It will report to `offer_flag`.
-    pub(super) has_offer: bool,
-    pub(super) offer_flag: Option<OfferFlag>,
+    /// There is a join with an offer. It will report to `proposal_flag`.
+    pub(super) has_proposal: bool,
+    pub(super) proposal_flag: Option<ProposalFlag>,
 }
 
-impl Deferred {
+impl DeferredEffects {
     fn name(&self) -> &Arc<str> {
         self.name
             .as_ref()
@@ -53,9 +53,9 @@ impl Keeper {
         &self,
         fence: &Fence<'_>,
         active: &mut ActiveFence,
-        effects: Vec<ResourceEffect<Source>>,
-    ) -> Deferred {
-        let mut deferred = Deferred {
+        effects: Vec<ResourceEffect<TokenOrigin>>,
+    ) -> DeferredEffects {
+        let mut deferred = DeferredEffects {
             name: (!effects.is_empty()).then(|| active.name.clone()).flatten(),
             format: active.machine.format(),
             effects: Vec::new(),
@@ -64,16 +64,18 @@ impl Keeper {
             origin: None,
             has_raised: false,
             has_occupied: false,
-            has_offer: false,
-            offer_flag: None,
+            has_proposal: false,
+            proposal_flag: None,
         };
         for effect in &effects {
             match effect {
                 ResourceEffect::WakeAll => deferred.wakers.extend(active.take_wakers()),
                 ResourceEffect::WakeWaiting => deferred.wakers.extend(active.wakers(WaiterKind::Waiting)),
                 ResourceEffect::Leave => self.leave_at_once(deferred.name()),
-                ResourceEffect::PlanStay { is_brief } => self.fences.brief.plan(fence.key(), *is_brief),
-                ResourceEffect::Persist(Some(OwnChange::Reset { .. })) => {
+                ResourceEffect::PlanRelease { is_eager_release } => {
+                    self.fences.eager_releases.plan(fence.key(), *is_eager_release)
+                }
+                ResourceEffect::Persist(Some(RequestedChange::Reset { .. })) => {
                     deferred.audit = active.reset.as_ref().map(|reset| Box::new(reset.audit.clone()));
                 }
                 ResourceEffect::ResetDone(_) => {
@@ -85,10 +87,10 @@ impl Keeper {
                     deferred.audit = active.finish_reset(ResetEnd::Dropped).map(Box::new);
                 }
                 ResourceEffect::Notify(notification) => {
-                    self.note_at_fence(fence, active, notification, &mut deferred);
+                    self.record_at_fence(fence, active, notification, &mut deferred);
                 }
-                ResourceEffect::Join(request) => deferred.has_offer = request.has_offer(),
-                ResourceEffect::Announce(_) | ResourceEffect::Persist(Some(OwnChange::Raise(_))) => {
+                ResourceEffect::Join(request) => deferred.has_proposal = request.has_proposal(),
+                ResourceEffect::Announce(_) | ResourceEffect::Persist(Some(RequestedChange::Raise(_))) => {
                     deferred.origin = active.machine.raised_by().cloned();
                 }
                 ResourceEffect::Persist(None) | ResourceEffect::SetTimer(_) => {}
@@ -101,14 +103,19 @@ impl Keeper {
     /// This only puts a command into a queue. After the lock's release, it could come behind the next join, and delete
     /// that join's use.
     fn leave_at_once(&self, name: &str) {
-        if let Presence::Shared(crew) = self.ledger.footprint().presence {
-            crew.leave(NameId::of(name));
+        if let UsageTracking::Shared(group) = self.ledger.footprint().usage_tracking {
+            group.leave(ResourceId::of(name));
         }
     }
 
     /// Takes what a shared ledger says about the origin of the highest token. It comes after the machine has taken
     /// the same answer.
-    pub(super) fn note_raiser(&self, key: Key, active: &ActiveFence, raised_by: Option<&RaiseRecord>) {
+    pub(super) fn record_raiser(
+        &self,
+        key: ResourceKey,
+        active: &ActiveFence,
+        raised_by: Option<&RaiseRecord>,
+    ) {
         match raised_by {
             Some(record) if active.core().highest() == Some(record.token) => self.raises.learn(key, record),
             // A gate that stores no raiser may have reset the mark, and raised it to the same token again.
@@ -117,31 +124,31 @@ impl Keeper {
         }
     }
 
-    fn note_at_fence(
+    fn record_at_fence(
         &self,
         fence: &Fence<'_>,
         active: &mut ActiveFence,
-        notification: &Notification<Source>,
-        deferred: &mut Deferred,
+        notification: &ResourceNotification<TokenOrigin>,
+        deferred: &mut DeferredEffects,
     ) {
         match notification {
-            Notification::Refused => active.refused += 1,
-            Notification::RaiseBegun(origin) | Notification::RaisedByJoin { origin, .. } => {
+            ResourceNotification::Refused => active.refused += 1,
+            ResourceNotification::RaiseBegun(origin) | ResourceNotification::RaisedByJoin { origin, .. } => {
                 fence.set_only_read(origin.raiser.read);
                 self.raises.remember(fence.key(), origin.clone());
                 deferred.has_raised = true;
             }
-            Notification::Occupied { origin, .. } => {
+            ResourceNotification::Occupied { origin, .. } => {
                 fence.set_only_read(origin.raiser.read);
                 self.raises.remember(fence.key(), origin.clone());
                 deferred.has_occupied = true;
             }
-            Notification::RaisedElsewhere => {
+            ResourceNotification::RaisedElsewhere => {
                 fence.set_only_read(false);
                 self.raises.forget(fence.key());
             }
-            Notification::HolderReturned => self.fences.brief.note_return(),
-            Notification::RaiseDone(_) | Notification::Drained(_) => {}
+            ResourceNotification::HolderReturned => self.fences.eager_releases.record_return(),
+            ResourceNotification::RaiseDone(_) | ResourceNotification::Drained(_) => {}
         }
     }
 }
@@ -150,7 +157,7 @@ impl Keeper {
 
 impl Keeper {
     /// Does the rest. The caller holds no lock.
-    pub(super) fn carry_out(self: &Arc<Self>, fence: &Fence<'_>, mut deferred: Deferred) {
+    pub(super) fn carry_out(self: &Arc<Self>, fence: &Fence<'_>, mut deferred: DeferredEffects) {
         if deferred.effects.is_empty() {
             return;
         }
@@ -166,8 +173,8 @@ impl Keeper {
                 ResourceEffect::SetTimer(Moment::NEVER) => {}
                 ResourceEffect::SetTimer(at) => self.timer.at(*at, key),
                 ResourceEffect::Join(request) => {
-                    let offer_flag = deferred.offer_flag.take();
-                    self.join(key, Arc::clone(deferred.name()), request.clone(), offer_flag);
+                    let proposal_flag = deferred.proposal_flag.take();
+                    self.join(key, Arc::clone(deferred.name()), request.clone(), proposal_flag);
                 }
                 ResourceEffect::Announce(level) => {
                     self.announce(deferred.name(), *level, deferred.raised_by(level.token))
@@ -175,7 +182,7 @@ impl Keeper {
                 ResourceEffect::Persist(own) => {
                     let audit = deferred
                         .audit
-                        .take_if(|_| matches!(own, Some(OwnChange::Reset { .. })));
+                        .take_if(|_| matches!(own, Some(RequestedChange::Reset { .. })));
                     let raised_by = own.and_then(|own| deferred.raised_by(own.level().token));
                     self.persist(
                         key,
@@ -190,42 +197,44 @@ impl Keeper {
                 | ResourceEffect::WakeWaiting
                 | ResourceEffect::ResetDone(_)
                 | ResourceEffect::ResetDropped(_)
-                | ResourceEffect::PlanStay { .. }
+                | ResourceEffect::PlanRelease { .. }
                 | ResourceEffect::Notify(_) => {}
             }
         }
     }
 
     /// Tells the log, the metrics and the lock services.
-    fn report_effect(&self, effect: &ResourceEffect<Source>, deferred: &Deferred) {
+    fn report_effect(&self, effect: &ResourceEffect<TokenOrigin>, deferred: &DeferredEffects) {
         let raises = &self.raises;
         let notification = match (effect, &deferred.audit) {
             (ResourceEffect::Notify(notification), _) => notification,
             (ResourceEffect::ResetDone(token), Some(audit)) => {
-                return raises.tell_reset(deferred.name(), *token, deferred.format, audit);
+                return raises.report_reset(deferred.name(), *token, deferred.format, audit);
             }
             (ResourceEffect::ResetDropped(token), Some(audit)) => {
-                return tell_dropped_reset(deferred.name(), *token, deferred.format, audit);
+                return report_dropped_reset(deferred.name(), *token, deferred.format, audit);
             }
             _ => return,
         };
         match notification {
-            Notification::RaiseBegun(_) => self.issuers.note_raise(deferred.name()),
-            Notification::RaiseDone(raise) => raises.tell_done(deferred.name(), deferred.format, raise),
-            Notification::RaisedByJoin {
+            ResourceNotification::RaiseBegun(_) => self.issuers.record_raise(deferred.name()),
+            ResourceNotification::RaiseDone(raise) => {
+                raises.report_done(deferred.name(), deferred.format, raise)
+            }
+            ResourceNotification::RaisedByJoin {
                 level,
                 before,
                 origin,
-            } => raises.tell_raise(deferred.name(), *level, *before, origin),
-            Notification::Occupied {
+            } => raises.report_raise(deferred.name(), *level, *before, origin),
+            ResourceNotification::Occupied {
                 mark: Some(mark),
                 origin,
-            } => raises.tell_occupied(deferred.name(), *mark, deferred.format, origin),
-            Notification::Drained(time) => self.metrics.drain_seconds.observe(*time),
-            Notification::Occupied { mark: None, .. }
-            | Notification::Refused
-            | Notification::RaisedElsewhere
-            | Notification::HolderReturned => {}
+            } => raises.report_occupied(deferred.name(), *mark, deferred.format, origin),
+            ResourceNotification::Drained(time) => self.metrics.drain_seconds.observe(*time),
+            ResourceNotification::Occupied { mark: None, .. }
+            | ResourceNotification::Refused
+            | ResourceNotification::RaisedElsewhere
+            | ResourceNotification::HolderReturned => {}
         }
     }
 }

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use super::Fence;
 use super::active::ActiveFence;
-use crate::decide::fence::{Claim, Generation, Key, Table};
+use crate::decide::fence::{Claim, FenceTable, Generation, ResourceKey};
 
 /// One fence that a request is bound to.
 #[derive(Clone, Debug)]
@@ -36,8 +36,12 @@ impl<'k> FenceRef<'k> {
 
     /// For a fence with a mark, without a lock. `None` proves nothing.
     #[inline(always)]
-    pub fn at_a_glance(table: &'k Table<ActiveFence>, key: Key, claim: Claim) -> Option<FenceRef<'k>> {
-        let (fence, generation) = table.glance(key)?;
+    pub fn get_unpinned(
+        table: &'k FenceTable<ActiveFence>,
+        key: ResourceKey,
+        claim: Claim,
+    ) -> Option<FenceRef<'k>> {
+        let (fence, generation) = table.get_unpinned(key)?;
         Some(FenceRef {
             fence,
             claim,
@@ -48,9 +52,9 @@ impl<'k> FenceRef<'k> {
 
     /// For another request with the same claim.
     #[inline]
-    pub fn again(&self) -> FenceRef<'k> {
+    pub fn clone_unpinned(&self) -> FenceRef<'k> {
         FenceRef {
-            fence: self.fence.loosely(),
+            fence: self.fence.clone_unpinned(),
             ..*self
         }
     }

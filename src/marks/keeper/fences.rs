@@ -6,47 +6,47 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
 use super::active::{self, ActiveFence};
-use super::brief::BriefUses;
+use super::eager_release::EagerReleases;
 use super::fence_ref::{FenceRef, FenceRefs};
-use super::{Ask, Fence, Marks, Refused};
+use super::{AdmissionError, Fence, FenceClaim, LoadedMarks};
 use crate::base::{Token, TokenFormat};
-use crate::decide::fence::{Key, Table};
-use crate::marks::ledger::{Floor, Floors, Presence};
+use crate::decide::fence::{FenceTable, ResourceKey};
+use crate::marks::ledger::{Floor, Floors, UsageTracking};
 
 /// A mark is forgotten only after a floor covers it, so each lookup meets the mark or the floor.
-pub(crate) struct Fences {
-    pub(super) table: Table<ActiveFence>,
+pub(crate) struct FenceSet {
+    pub(super) table: FenceTable<ActiveFence>,
     pub(super) floors: ArcSwap<Floors>,
     /// Held from the moment that fences leave or go away until the ledger has heard of it.
     pub(super) leaving: Mutex<()>,
-    pub(super) brief: BriefUses,
+    pub(super) eager_releases: EagerReleases,
     /// Whether the gate has to join each resource.
-    begins_away: bool,
+    begins_unjoined: bool,
     /// Whether other gates are active too. Then the mark of a fence that is away is only a memory.
     pub(crate) is_one_of_several: bool,
 }
 
-impl Fences {
-    pub(super) fn new(marks: Marks, floors: Floors, presence: Presence<'_>) -> Fences {
-        let begins_away = !matches!(presence, Presence::Unrecorded);
-        Fences {
-            table: match begins_away {
-                true => marks.0.build_away(),
+impl FenceSet {
+    pub(super) fn new(marks: LoadedMarks, floors: Floors, presence: UsageTracking<'_>) -> FenceSet {
+        let begins_unjoined = !matches!(presence, UsageTracking::Unrecorded);
+        FenceSet {
+            table: match begins_unjoined {
+                true => marks.0.build_unjoined(),
                 false => marks.0.build(),
             },
             floors: ArcSwap::from_pointee(floors),
             leaving: Mutex::default(),
-            brief: BriefUses::default(),
-            begins_away,
-            is_one_of_several: matches!(presence, Presence::Shared(_)),
+            eager_releases: EagerReleases::default(),
+            begins_unjoined,
+            is_one_of_several: matches!(presence, UsageTracking::Shared(_)),
         }
     }
 
-    pub(super) fn key(&self, resource: &str) -> Key {
+    pub(super) fn key(&self, resource: &str) -> ResourceKey {
         self.table.key(resource)
     }
 
-    pub(super) fn at(&self, key: Key) -> Option<Fence<'_>> {
+    pub(super) fn at(&self, key: ResourceKey) -> Option<Fence<'_>> {
         self.table.get(key)
     }
 
@@ -55,9 +55,9 @@ impl Fences {
     }
 
     /// A reference to the open fence of an ask. `None` if the ask needs the slow path.
-    pub(super) fn open_ref(&self, ask: &Ask<'_>) -> Option<FenceRef<'_>> {
+    pub(super) fn open_ref(&self, fence_claim: &FenceClaim<'_>) -> Option<FenceRef<'_>> {
         let mut found = FenceRefs::None;
-        self.find_into(&mut found, ask);
+        self.find_into(&mut found, fence_claim);
         match found {
             FenceRefs::One(only) if only.is_open_at_once() => Some(only),
             _ => None,
@@ -67,63 +67,66 @@ impl Fences {
     /// Puts a reference to the fence of an ask into `found`, which is empty, unless the ask needs the slow path.
     /// The fence may be shut.
     #[inline(always)]
-    pub(super) fn find_into<'k>(&'k self, found: &mut FenceRefs<'k>, ask: &Ask<'_>) {
-        let key = self.table.key(ask.name);
-        if let Some(fence_ref) = FenceRef::at_a_glance(&self.table, key, ask.claim) {
+    pub(super) fn find_into<'k>(&'k self, found: &mut FenceRefs<'k>, fence_claim: &FenceClaim<'_>) {
+        let key = self.table.key(fence_claim.name);
+        if let Some(fence_ref) = FenceRef::get_unpinned(&self.table, key, fence_claim.claim) {
             found.set(fence_ref);
-        } else if let Some(fence_ref) = self.pinned_ref(key, ask) {
+        } else if let Some(fence_ref) = self.pinned_ref(key, fence_claim) {
             found.set(fence_ref);
         }
     }
 
     /// For a resource without a mark, which admits writes without a token, and for a brief one.
-    fn pinned_ref(&self, key: Key, ask: &Ask<'_>) -> Option<FenceRef<'_>> {
-        let fence = match ask.is_bare() {
-            true => self.table.get_or_bare(key),
+    fn pinned_ref(&self, key: ResourceKey, fence_claim: &FenceClaim<'_>) -> Option<FenceRef<'_>> {
+        let fence = match fence_claim.has_no_token() {
+            true => self.table.get_or_insert(key),
             false if self.is_one_of_several => self.table.get(key)?,
             false => return None,
         };
         fence.door.touch();
-        self.brief.note_admission(&fence);
-        let is_below_floor =
-            ask.minds_floors() && fence.door.is_bare() && self.floor_refusal(ask, 0).is_some();
-        (!is_below_floor).then(|| FenceRef::new(fence, ask.claim))
+        self.eager_releases.record_admission(&fence);
+        let is_below_floor = fence_claim.is_subject_to_floors()
+            && fence.door.is_unmarked()
+            && self.floor_refusal(fence_claim, 0).is_some();
+        (!is_below_floor).then(|| FenceRef::new(fence, fence_claim.claim))
     }
 
     /// Why ask number `index` would be refused at this moment. A stale token counts as a refusal at its fence.
-    pub(super) fn look(&self, ask: &Ask<'_>, index: usize) -> Option<Refused> {
-        let key = self.table.key(ask.name);
-        if FenceRef::at_a_glance(&self.table, key, ask.claim).is_some_and(|fence| fence.is_open()) {
+    pub(super) fn check_claim(&self, fence_claim: &FenceClaim<'_>, index: usize) -> Option<AdmissionError> {
+        let key = self.table.key(fence_claim.name);
+        if FenceRef::get_unpinned(&self.table, key, fence_claim.claim).is_some_and(|fence| fence.is_open()) {
             return None;
         }
         let Some(fence) = self.table.get(key) else {
-            return self.floor_refusal(ask, index).filter(|_| !self.is_one_of_several);
+            return self
+                .floor_refusal(fence_claim, index)
+                .filter(|_| !self.is_one_of_several);
         };
         let mut slot = fence.active();
-        if self.is_one_of_several && is_away(&fence, slot.as_deref()) {
+        if self.is_one_of_several && is_unjoined(&fence, slot.as_deref()) {
             return None;
         }
         let Some(highest) = highest(&fence, slot.as_deref()) else {
-            return self.floor_refusal(ask, index);
+            return self.floor_refusal(fence_claim, index);
         };
-        let refused = ask.refusal(index, highest)?;
-        if let Refused::Stale { .. } = refused {
-            active::open(&mut slot, &fence).refused += 1;
+        let refused = fence_claim.refusal(index, highest)?;
+        if let AdmissionError::Stale { .. } = refused {
+            active::get_or_create(&mut slot, &fence).refused += 1;
         }
         Some(refused)
     }
 
-    /// Whether a higher token than that of the ask was seen. Unlike [`Fences::look`], this counts no refusal.
-    pub(crate) fn has_overtaken(&self, ask: &Ask<'_>) -> bool {
-        matches!(self.refusal_now(ask), Some(Refused::Stale { .. }))
+    /// Whether a higher token than that of the ask was seen. Unlike [`FenceSet::check_claim`], this counts no refusal.
+    pub(crate) fn has_overtaken(&self, fence_claim: &FenceClaim<'_>) -> bool {
+        matches!(self.refusal_now(fence_claim), Some(AdmissionError::Stale { .. }))
     }
 
     /// Why the ask would be refused at this moment. This changes and counts nothing.
-    pub(super) fn refusal_now(&self, ask: &Ask<'_>) -> Option<Refused> {
-        match self.highest_seen(ask.name) {
-            Some(highest) => ask.refusal(0, highest),
-            None if self.is_one_of_several && self.is_away(ask.name) => None,
-            None => self.floor_refusal(ask, 0),
+    pub(super) fn refusal_now(&self, fence_claim: &FenceClaim<'_>) -> Option<AdmissionError> {
+        match self.highest_seen(fence_claim.name) {
+            Some(highest) => fence_claim.refusal(0, highest),
+            None if self.is_one_of_several && self.is_unjoined(fence_claim.name) => None,
+            None => self.floor_refusal(fence_claim, 0),
         }
     }
 
@@ -140,31 +143,31 @@ impl Fences {
 
     /// Why a floor refuses this ask, whose resource has seen no token. The floor stands for the forgotten mark
     /// in all respects, but only a raise admits a token.
-    pub(super) fn floor_refusal(&self, ask: &Ask<'_>, index: usize) -> Option<Refused> {
-        ask.refusal(index, self.floor_over(ask.name, ask.format)?)
+    pub(super) fn floor_refusal(&self, fence_claim: &FenceClaim<'_>, index: usize) -> Option<AdmissionError> {
+        fence_claim.refusal(index, self.floor_over(fence_claim.name, fence_claim.format)?)
     }
 
     /// The token of the floor that counts for a resource without a mark.
     pub(super) fn floor_over(&self, resource: &str, format: TokenFormat) -> Option<Token> {
-        Some(self.floors.load().over(resource, format)?.mark.token)
+        Some(self.floors.load().floor_for(resource, format)?.mark.token)
     }
 
     /// The floor that counts for a resource, if that has seen no token. It explains a refusal.
     pub(crate) fn floor_of(&self, resource: &str, format: TokenFormat) -> Option<Floor> {
-        let floor = self.floors.load().over(resource, format)?.clone();
+        let floor = self.floors.load().floor_for(resource, format)?.clone();
         self.highest_seen(resource).is_none().then_some(floor)
     }
 
     /// Returns when the ledger has got the deletions of all fences that have left.
-    pub(super) fn let_deletions_pass(&self) {
+    pub(super) fn wait_for_deletions(&self) {
         drop(self.leaving.lock());
     }
 
     /// Whether a request for this resource would have to join it.
-    pub(super) fn is_away(&self, resource: &str) -> bool {
+    pub(super) fn is_unjoined(&self, resource: &str) -> bool {
         match self.get(resource) {
-            Some(fence) => is_away(&fence, fence.active().as_deref()),
-            None => self.begins_away,
+            Some(fence) => is_unjoined(&fence, fence.active().as_deref()),
+            None => self.begins_unjoined,
         }
     }
 
@@ -175,15 +178,15 @@ impl Fences {
 
     /// Whether other gates may have changed the mark of this fence.
     pub(super) fn is_unknown(&self, fence: &Fence<'_>, active: &ActiveFence) -> bool {
-        self.is_one_of_several && active.core().is_away(&fence.door)
+        self.is_one_of_several && active.core().is_unjoined(&fence.door)
     }
 }
 
 /// Whether the gate has to join before anything else can happen at this fence. The caller holds its lock.
-pub(super) fn is_away(fence: &Fence<'_>, active: Option<&ActiveFence>) -> bool {
+pub(super) fn is_unjoined(fence: &Fence<'_>, active: Option<&ActiveFence>) -> bool {
     active.map_or_else(
-        || fence.door.is_away(),
-        |active| active.core().is_away(&fence.door),
+        || fence.door.is_unjoined(),
+        |active| active.core().is_unjoined(&fence.door),
     )
 }
 

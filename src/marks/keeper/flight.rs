@@ -8,19 +8,19 @@ mod watch;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use self::watch::Watch;
+pub use self::watch::FlightWatch;
 use super::Keeper;
 use super::active::{self, WaiterKind};
-use super::ask::Ask;
+use super::claim::FenceClaim;
 use super::fence_ref::{FenceRef, FenceRefs};
-use super::ownership::LapseWaiter;
-use super::sessions::Recorded;
-use super::work::{Counted, Work};
+use super::ownership::ExpiryWaiter;
+use super::sessions::RecordedSession;
+use super::work::{WorkKind, WorkTicket};
 use crate::base::clock::wall_ms;
 use crate::base::{Moment, Token, TokenFormat};
 use crate::decide::fence::Claim;
 use crate::decide::resource::ResourceEvent;
-use crate::observe::events::{Doubt, Happening, Text};
+use crate::observe::events::{BoundedText, GateEventKind, InDoubtEvent};
 
 /// An admitted request that may be sent.
 #[derive(Debug)]
@@ -30,9 +30,9 @@ pub struct Flight<'k> {
     /// How often ownership had lapsed when the request was admitted.
     epoch: u64,
     fence_refs: FenceRefs<'k>,
-    kind: Kind,
+    kind: FlightKind,
     /// Where the keeper counts the flight, if it is a write.
-    counted: Option<Counted>,
+    ticket: Option<WorkTicket>,
     committed: bool,
     /// In nanoseconds. The largest number means for ever.
     settle_after: u64,
@@ -40,9 +40,9 @@ pub struct Flight<'k> {
 
 /// Decides whether a raise waits for the flight, and whether the flight needs ownership.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Kind {
+enum FlightKind {
     /// No fence binds the request.
-    Free,
+    Unfenced,
     /// The request is admitted like a write, but a raise never waits for it (S11).
     Read,
     Write,
@@ -50,7 +50,7 @@ enum Kind {
 
 /// Why a flight may not commit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Cut {
+pub enum FlightCut {
     /// A higher token came for the resource of ask `index`.
     Stale {
         /// Which of the asks, in the order of the flight's fences.
@@ -72,7 +72,7 @@ pub enum Cut {
 /// What only the gate knows of a flight whose answer is lost. It is only for the event: no decision depends
 /// on it.
 #[derive(Clone, Copy)]
-pub struct Lost<'a> {
+pub struct LostResponse<'a> {
     /// Why the answer is lost.
     pub reason: &'static str,
     /// The listener's name.
@@ -86,31 +86,31 @@ pub struct Lost<'a> {
 impl<'k> Flight<'k> {
     pub(super) fn new(keeper: &'k Arc<Keeper>, fence_refs: FenceRefs<'k>, write: bool) -> Flight<'k> {
         let kind = match (fence_refs.is_empty(), write) {
-            (true, _) => Kind::Free,
-            (false, false) => Kind::Read,
-            (false, true) => Kind::Write,
+            (true, _) => FlightKind::Unfenced,
+            (false, false) => FlightKind::Read,
+            (false, true) => FlightKind::Write,
         };
         Flight::of(Some(keeper), kind, fence_refs)
     }
 
     /// For a read whose tokens are open. It is not registered at any fence.
     pub(super) fn read(keeper: &'k Arc<Keeper>) -> Flight<'k> {
-        Flight::of(Some(keeper), Kind::Read, FenceRefs::None)
+        Flight::of(Some(keeper), FlightKind::Read, FenceRefs::None)
     }
 
-    /// Binds an unfenced flight to the fence of `ask`, if that is open. See [`Keeper::quick_into`].
+    /// Binds an unfenced flight to the fence of `fence_claim`, if that is open. See [`Keeper::quick_into`].
     #[inline(always)]
     pub(super) fn bind(
         &mut self,
         keeper: &'k Arc<Keeper>,
-        ask: &Ask<'_>,
+        fence_claim: &FenceClaim<'_>,
         write: bool,
         before: Option<&Flight<'k>>,
     ) -> bool {
         debug_assert!(self.keeper.is_none(), "a flight is bound only once");
         match before.and_then(Flight::only_fence_ref) {
-            Some(before) if before.is_open_at_once() => self.fence_refs.set(before.again()),
-            _ => keeper.fences.find_into(&mut self.fence_refs, ask),
+            Some(before) if before.is_open_at_once() => self.fence_refs.set(before.clone_unpinned()),
+            _ => keeper.fences.find_into(&mut self.fence_refs, fence_claim),
         }
         let is_open = matches!(&self.fence_refs, FenceRefs::One(only) if only.is_open_at_once());
         if !(is_open && write) {
@@ -119,22 +119,26 @@ impl<'k> Flight<'k> {
         }
         if is_open {
             self.keeper = Some(keeper);
-            self.epoch = keeper.ownership.lapses();
-            self.kind = if write { Kind::Write } else { Kind::Read };
-            self.counted = write.then(|| keeper.work.begin(Work::Write));
+            self.epoch = keeper.ownership.expiries();
+            self.kind = if write {
+                FlightKind::Write
+            } else {
+                FlightKind::Read
+            };
+            self.ticket = write.then(|| keeper.work.begin(WorkKind::Write));
         }
         is_open
     }
 
     #[inline(always)]
-    fn of(keeper: Option<&'k Arc<Keeper>>, kind: Kind, fence_refs: FenceRefs<'k>) -> Flight<'k> {
-        let counts = keeper.filter(|_| kind == Kind::Write);
+    fn of(keeper: Option<&'k Arc<Keeper>>, kind: FlightKind, fence_refs: FenceRefs<'k>) -> Flight<'k> {
+        let counts = keeper.filter(|_| kind == FlightKind::Write);
         Flight {
             keeper,
-            epoch: keeper.map_or(0, |keeper| keeper.ownership.lapses()),
+            epoch: keeper.map_or(0, |keeper| keeper.ownership.expiries()),
             fence_refs,
             kind,
-            counted: counts.map(|keeper| keeper.work.begin(Work::Write)),
+            ticket: counts.map(|keeper| keeper.work.begin(WorkKind::Write)),
             committed: false,
             settle_after: u64::MAX,
         }
@@ -144,16 +148,16 @@ impl<'k> Flight<'k> {
     #[inline(always)]
     #[must_use]
     pub fn unfenced() -> Flight<'k> {
-        Flight::of(None, Kind::Free, FenceRefs::None)
+        Flight::of(None, FlightKind::Unfenced, FenceRefs::None)
     }
 
     /// A flight for another request with the same admission. It has to commit by itself, so whatever has cut this flight
     /// cuts it too.
-    pub(crate) fn twin(&self) -> Flight<'k> {
-        let fence_refs = self.fence_refs.iter().map(FenceRef::again).collect();
-        let mut twin = Flight::of(self.keeper, self.kind, fence_refs);
-        (twin.epoch, twin.settle_after) = (self.epoch, self.settle_after);
-        twin
+    pub(crate) fn duplicate(&self) -> Flight<'k> {
+        let fence_refs = self.fence_refs.iter().map(FenceRef::clone_unpinned).collect();
+        let mut duplicate = Flight::of(self.keeper, self.kind, fence_refs);
+        (duplicate.epoch, duplicate.settle_after) = (self.epoch, self.settle_after);
+        duplicate
     }
 
     /// Sets how long a doubt lasts if the answer of this flight is lost (A4).
@@ -172,13 +176,13 @@ impl<'k> Flight<'k> {
 
     /// Tells a stop which kind of write this is from now on.
     #[inline]
-    pub(crate) fn count_as(&mut self, work: Work) {
-        debug_assert!(Work::WRITES.contains(&work), "a write stays in flight");
-        if let (Some(keeper), Some(counted)) = (self.keeper, &mut self.counted)
-            && counted.work != work
+    pub(crate) fn count_as(&mut self, work: WorkKind) {
+        debug_assert!(WorkKind::WRITES.contains(&work), "a write stays in flight");
+        if let (Some(keeper), Some(ticket)) = (self.keeper, &mut self.ticket)
+            && ticket.work != work
         {
             // The new count begins first, so that the write is never missing.
-            let before = std::mem::replace(counted, keeper.work.begin(work));
+            let before = std::mem::replace(ticket, keeper.work.begin(work));
             keeper.work.end(before);
         }
     }
@@ -186,7 +190,7 @@ impl<'k> Flight<'k> {
     /// Notes at its fences that their highest token is used for writing, for a flight from the fast path.
     /// `writes` says for each ask whether the request may change its resource.
     #[inline]
-    pub(crate) fn note_writes(&self, writes: impl Fn(usize) -> bool) {
+    pub(crate) fn record_writes(&self, writes: impl Fn(usize) -> bool) {
         for (index, fence_ref) in self.fence_refs.iter().enumerate() {
             let has_highest = || matches!(fence_ref.claim, Claim::Token(_)) && fence_ref.is_open();
             if fence_ref.fence.is_only_read() && writes(index) && has_highest() {
@@ -199,15 +203,15 @@ impl<'k> Flight<'k> {
     #[inline]
     #[must_use]
     pub fn is_fenced_write(&self) -> bool {
-        self.kind == Kind::Write
+        self.kind == FlightKind::Write
     }
 
     /// The reference to the fence, if this is a write that is bound to exactly one.
     #[inline]
     fn only_fence_ref(&self) -> Option<&FenceRef<'k>> {
         match (&self.fence_refs[..], self.kind) {
-            ([fence_ref], Kind::Write) => Some(fence_ref),
-            (_, Kind::Free | Kind::Read | Kind::Write) => None,
+            ([fence_ref], FlightKind::Write) => Some(fence_ref),
+            (_, FlightKind::Unfenced | FlightKind::Read | FlightKind::Write) => None,
         }
     }
 
@@ -222,16 +226,16 @@ impl<'k> Flight<'k> {
     /// ownership.
     ///
     /// # Errors
-    /// [`Cut`]: the last byte must not go out.
+    /// [`FlightCut`]: the last byte must not go out.
     #[inline]
-    pub fn commit(&mut self) -> Result<(), Cut> {
-        if self.kind == Kind::Free || self.committed {
+    pub fn commit(&mut self) -> Result<(), FlightCut> {
+        if self.kind == FlightKind::Unfenced || self.committed {
             return Ok(());
         }
         if !self.may_go_on() {
-            return Err(Cut::NotOwner);
+            return Err(FlightCut::NotOwner);
         }
-        if self.kind == Kind::Read {
+        if self.kind == FlightKind::Read {
             return Ok(());
         }
         if let Some(at) = self.fence_refs.iter().position(|fence_ref| !fence_ref.commit()) {
@@ -251,9 +255,9 @@ impl<'k> Flight<'k> {
     /// may not send anything more once a raise has begun.
     ///
     /// # Errors
-    /// [`Cut`]: nothing more may go out.
-    pub fn go_on(&mut self) -> Result<(), Cut> {
-        self.count_as(Work::SessionWrite);
+    /// [`FlightCut`]: nothing more may go out.
+    pub fn go_on(&mut self) -> Result<(), FlightCut> {
+        self.count_as(WorkKind::SessionWrite);
         match self.committed {
             true => self.check(),
             false => self.commit(),
@@ -263,10 +267,10 @@ impl<'k> Flight<'k> {
     /// Whether a session may go on, before or after its commit point. This changes nothing.
     ///
     /// # Errors
-    /// [`Cut`]: the session may not go on.
-    pub fn check(&self) -> Result<(), Cut> {
+    /// [`FlightCut`]: the session may not go on.
+    pub fn check(&self) -> Result<(), FlightCut> {
         match (self.may_go_on(), self.is_current()) {
-            (false, _) => Err(Cut::NotOwner),
+            (false, _) => Err(FlightCut::NotOwner),
             (true, false) => Err(self.cut()),
             (true, true) => Ok(()),
         }
@@ -275,24 +279,24 @@ impl<'k> Flight<'k> {
     /// Whether this instance owns the fences, and has been sure of it since the flight was admitted. At the end
     /// of a stop, only writes past their commit point go on.
     pub(crate) fn may_go_on(&self) -> bool {
-        let sure = |keeper: &Keeper| keeper.ownership.lapses() == self.epoch && keeper.is_owner();
+        let sure = |keeper: &Keeper| keeper.ownership.expiries() == self.epoch && keeper.is_owner();
         let is_late =
-            |keeper: &Keeper| keeper.work.is_sealed() && self.kind == Kind::Write && !self.committed;
+            |keeper: &Keeper| keeper.work.is_sealed() && self.kind == FlightKind::Write && !self.committed;
         self.keeper.is_none_or(|keeper| sure(keeper) && !is_late(keeper))
     }
 
     /// Whether this is a write after which another instance could take over, even while this process is stopped.
     #[inline]
     pub(crate) fn is_leased_write(&self) -> bool {
-        self.kind == Kind::Write && self.keeper.is_some_and(|keeper| keeper.ownership.is_leased())
+        self.kind == FlightKind::Write && self.keeper.is_some_and(|keeper| keeper.ownership.is_leased())
     }
 
     /// A waiter that is ready when ownership lapses. `None` if that can't happen, or doesn't matter for this
     /// flight.
     #[must_use]
-    pub fn lapse_waiter(&self) -> Option<LapseWaiter> {
+    pub fn expiry_waiter(&self) -> Option<ExpiryWaiter> {
         let keeper = self.keeper.filter(|keeper| keeper.ownership.is_leased())?;
-        (self.kind != Kind::Free).then(|| keeper.ownership.enter(self.epoch))
+        (self.kind != FlightKind::Unfenced).then(|| keeper.ownership.waiter_since(self.epoch))
     }
 
     /// The socket did not take the last byte: undoes [`Flight::commit`].
@@ -322,7 +326,7 @@ impl<'k> Flight<'k> {
     }
 
     /// The same, with what the gate knows for the event.
-    pub fn lose_known(mut self, lost: &Lost<'_>) {
+    pub fn lose_known(mut self, lost: &LostResponse<'_>) {
         if let Some(keeper) = self.keeper
             && std::mem::take(&mut self.committed)
         {
@@ -331,13 +335,13 @@ impl<'k> Flight<'k> {
     }
 
     /// The same for a flight of a recorded session. Proof can end its doubt early, once `session` is dropped.
-    pub(crate) fn lose_in(mut self, session: &mut Recorded, lost: &Lost<'_>) {
+    pub(crate) fn lose_in(mut self, session: &mut RecordedSession, lost: &LostResponse<'_>) {
         if let Some(keeper) = self.keeper
             && std::mem::take(&mut self.committed)
         {
             let until = self.leave_doubt(keeper, Some(lost));
             session.lasts_at_least(Duration::from_nanos(self.settle_after));
-            session.has_lost(
+            session.add_doubts(
                 keeper,
                 self.fence_refs.iter().map(|fence_ref| fence_ref.fence.key()),
                 until,
@@ -354,7 +358,7 @@ impl<'k> Flight<'k> {
     /// A registration with the fences, which wakes the task when one of them shuts. It counts as a flight
     /// before or after its commit point, as the flight is now.
     #[must_use]
-    pub fn watch(&self) -> Watch<'k> {
+    pub fn watch(&self) -> FlightWatch<'k> {
         let registrations = self
             .fence_refs
             .iter()
@@ -364,18 +368,18 @@ impl<'k> Flight<'k> {
             true => WaiterKind::Committed,
             false => WaiterKind::Uncommitted,
         };
-        Watch {
+        FlightWatch {
             registrations,
             kind,
             keeper: self.keeper,
         }
     }
 
-    /// Why this flight is cut, for its answer. [`Cut::Reset`] if there is no other reason.
+    /// Why this flight is cut, for its answer. [`FlightCut::Reset`] if there is no other reason.
     #[must_use]
-    pub fn cut(&self) -> Cut {
+    pub fn cut(&self) -> FlightCut {
         if self.fence_refs.is_empty() || !self.may_go_on() {
-            return Cut::NotOwner;
+            return FlightCut::NotOwner;
         }
         let at = self
             .fence_refs
@@ -386,7 +390,7 @@ impl<'k> Flight<'k> {
     }
 
     #[cold]
-    fn why_cut(&self, at: usize) -> Cut {
+    fn why_cut(&self, at: usize) -> FlightCut {
         why_cut(&self.fence_refs[at], at)
     }
 
@@ -402,7 +406,7 @@ impl<'k> Flight<'k> {
     }
 
     #[cold]
-    fn leave_doubt(&mut self, keeper: &Arc<Keeper>, lost: Option<&Lost<'_>>) -> Moment {
+    fn leave_doubt(&mut self, keeper: &Arc<Keeper>, lost: Option<&LostResponse<'_>>) -> Moment {
         let now = keeper.clock.now();
         let until = now.plus(Duration::from_nanos(self.settle_after));
         #[cfg(fence_mistakes)]
@@ -410,22 +414,28 @@ impl<'k> Flight<'k> {
         keeper.doubts.add(keeper.clock.instant(until));
         for fence_ref in self.fence_refs.iter() {
             let mut slot = fence_ref.fence.active();
-            let active = active::open(&mut slot, &fence_ref.fence);
-            let deferred = keeper.handle(&fence_ref.fence, active, ResourceEvent::AnswerLost { until });
+            let active = active::get_or_create(&mut slot, &fence_ref.fence);
+            let deferred = keeper.handle(&fence_ref.fence, active, ResourceEvent::ResponseLost { until });
             drop(slot);
             keeper.carry_out(&fence_ref.fence, deferred);
         }
         // The event comes last, since no decision depends on it.
         if keeper.metrics.events.wanted() {
             for (index, fence_ref) in self.fence_refs.iter().enumerate() {
-                self.tell_doubt(keeper, index, fence_ref, lost);
+                self.report_doubt(keeper, index, fence_ref, lost);
             }
         }
         until
     }
 
     /// The gate always knows the resource's name. A fence knows it only while something is under way there.
-    fn tell_doubt(&self, keeper: &Keeper, index: usize, fence_ref: &FenceRef, lost: Option<&Lost<'_>>) {
+    fn report_doubt(
+        &self,
+        keeper: &Keeper,
+        index: usize,
+        fence_ref: &FenceRef,
+        lost: Option<&LostResponse<'_>>,
+    ) {
         let slot = fence_ref.fence.active();
         let of_fence = slot
             .as_deref()
@@ -434,19 +444,19 @@ impl<'k> Flight<'k> {
         let named = lost
             .and_then(|lost| (lost.resource)(index))
             .or_else(|| of_fence.as_ref().map(|(name, format)| (&**name, *format)));
-        let doubt = Doubt {
-            listener: lost.map(|lost| Text::of(lost.listener)),
-            rule: lost.and_then(|lost| lost.rule).map(Text::of),
-            resource: named.map(|(name, _)| Text::of(name)),
+        let doubt = InDoubtEvent {
+            listener: lost.map(|lost| BoundedText::of(lost.listener)),
+            rule: lost.and_then(|lost| lost.rule).map(BoundedText::of),
+            resource: named.map(|(name, _)| BoundedText::of(name)),
             token: match (fence_ref.claim, named) {
-                (Claim::Token(token), Some((_, format))) => Some(Text::of(format.show(token))),
+                (Claim::Token(token), Some((_, format))) => Some(BoundedText::of(format.show(token))),
                 (Claim::Token(_), None) | (Claim::Without { .. }, _) => None,
             },
             reason: lost.map_or("given-up", |lost| lost.reason),
             until_ms: wall_ms().saturating_add(self.settle_after / 1_000_000),
         };
         let events = &keeper.metrics.events;
-        events.tell(|| Happening::InDoubt(Box::new(doubt)));
+        events.publish(|| GateEventKind::InDoubt(Box::new(doubt)));
     }
 }
 
@@ -457,24 +467,24 @@ impl Drop for Flight<'_> {
         if std::mem::take(&mut self.committed) {
             self.leave_doubt(keeper, None);
         }
-        if let Some(counted) = self.counted {
-            keeper.work.end(counted);
+        if let Some(ticket) = self.ticket {
+            keeper.work.end(ticket);
         }
     }
 }
 
 /// Why a claim is cut at its fence, which is number `at` of its flight. This counts a refusal there.
-fn why_cut(fence_ref: &FenceRef<'_>, at: usize) -> Cut {
+fn why_cut(fence_ref: &FenceRef<'_>, at: usize) -> FlightCut {
     let mut slot = fence_ref.fence.active();
     if fence_ref.has_left() {
-        return Cut::Reset;
+        return FlightCut::Reset;
     }
-    let active = active::open(&mut slot, &fence_ref.fence);
+    let active = active::get_or_create(&mut slot, &fence_ref.fence);
     active.refused += 1;
     let highest = active.core().highest();
     match (fence_ref.claim, highest) {
-        (Claim::Token(token), Some(highest)) if token < highest => Cut::Stale { index: at, highest },
-        (Claim::Token(_), _) => Cut::Reset,
-        (Claim::Without { .. }, _) => Cut::Fenced { index: at },
+        (Claim::Token(token), Some(highest)) if token < highest => FlightCut::Stale { index: at, highest },
+        (Claim::Token(_), _) => FlightCut::Reset,
+        (Claim::Without { .. }, _) => FlightCut::Fenced { index: at },
     }
 }

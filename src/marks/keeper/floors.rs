@@ -12,13 +12,15 @@ use std::sync::mpsc::sync_channel;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::active::ActiveFence;
-use super::fences::Fences;
+use super::fences::FenceSet;
 use super::raises::RaiseLog;
 use crate::base::Token;
 use crate::base::clock::wall_ms;
-use crate::marks::ledger::{Audit, Floor, FloorChange, Ledger, Mark, StoreError, change_floors_now};
+use crate::marks::ledger::{
+    Floor, FloorChange, Ledger, LedgerError, Mark, ResetAudit, change_floors_blocking,
+};
 use crate::observe::Metrics;
-use crate::observe::events::{Happening, Text};
+use crate::observe::events::{BoundedText, GateEventKind};
 
 /// Changes the floors in memory and in the ledger, one change at a time.
 pub(super) struct FloorWriter {
@@ -45,10 +47,10 @@ impl FloorWriter {
     /// The ledger still refuses the deletion of an earlier call. Nothing has changed.
     pub(super) fn forget(
         &self,
-        fences: &Fences,
+        fences: &FenceSet,
         raises: &RaiseLog,
         idle: &[(Arc<str>, Floor)],
-    ) -> Result<Vec<Arc<str>>, StoreError> {
+    ) -> Result<Vec<Arc<str>>, LedgerError> {
         let mut unstored = self.unstored.lock();
         self.store_again(fences, &mut unstored)?;
         if idle.is_empty() {
@@ -78,7 +80,7 @@ impl FloorWriter {
     }
 
     /// Repeats a deletion that the ledger has refused, without the resources that have come back.
-    fn store_again(&self, fences: &Fences, unstored: &mut Option<FloorChange>) -> Result<(), StoreError> {
+    fn store_again(&self, fences: &FenceSet, unstored: &mut Option<FloorChange>) -> Result<(), LedgerError> {
         let Some(change) = unstored else { return Ok(()) };
         let leaving = fences.leaving.lock();
         change.marks.retain(|(name, _)| fences.get(name).is_none());
@@ -88,12 +90,12 @@ impl FloorWriter {
     }
 
     /// Gives a deletion to the ledger, lets the raises go on, and waits for the answer.
-    fn delete(&self, change: &FloorChange, leaving: MutexGuard<'_, ()>) -> Result<(), StoreError> {
-        let (reply, answer) = sync_channel(1);
+    fn delete(&self, change: &FloorChange, leaving: MutexGuard<'_, ()>) -> Result<(), LedgerError> {
+        let (reply, response) = sync_channel(1);
         self.ledger
             .change_floors(change.clone(), Box::new(move |result| drop(reply.send(result))));
         drop(leaving);
-        answer.recv().unwrap_or(Err(StoreError::Closed))
+        response.recv().unwrap_or(Err(LedgerError::Closed))
     }
 
     /// Sets a floor for an operator, also to a lower token, and returns the token before. It waits for the ledger.
@@ -102,16 +104,16 @@ impl FloorWriter {
     /// The ledger has not taken the change. The floor in memory stays.
     pub(super) fn reset(
         &self,
-        fences: &Fences,
+        fences: &FenceSet,
         floor: &Floor,
         token: Token,
         reason: String,
         by: String,
-    ) -> Result<Token, StoreError> {
+    ) -> Result<Token, LedgerError> {
         let mut unstored = self.unstored.lock();
         self.store_again(fences, &mut unstored)?;
         let (floors, format) = (fences.floors(), floor.mark.format);
-        let before = floors.like(floor).unwrap_or(floor).mark.token;
+        let before = floors.with_same_key(floor).unwrap_or(floor).mark.token;
         let mut change = FloorChange::default();
         change.floors.raise(&Floor {
             pattern: floor.pattern.clone(),
@@ -123,34 +125,34 @@ impl FloorWriter {
         });
         let from = format.show(before).to_string();
         let (pattern, to) = (floor.pattern.as_str(), format.show(token));
-        let event = Happening::Reset {
-            resource: Text::of(floor.audit_name()),
-            token: Text::of(format.show(token)),
-            before: Text::of(&from),
-            reason: Text::of(&reason),
-            by: Text::of(&by),
+        let event = GateEventKind::Reset {
+            resource: BoundedText::of(floor.audit_name()),
+            token: BoundedText::of(format.show(token)),
+            before: BoundedText::of(&from),
+            reason: BoundedText::of(&reason),
+            by: BoundedText::of(&by),
         };
-        change.reset = Some(Audit { from, reason, by });
-        change_floors_now(&*self.ledger, change.clone())?;
-        fences.floors.store(Arc::new(floors.after(&change)));
-        if let Some(Audit { from, reason, by }) = &change.reset {
+        change.reset = Some(ResetAudit { from, reason, by });
+        change_floors_blocking(&*self.ledger, change.clone())?;
+        fences.floors.store(Arc::new(floors.with_change(&change)));
+        if let Some(ResetAudit { from, reason, by }) = &change.reset {
             tracing::warn!(pattern, %from, %to, reason, peer = %by, "an operator has reset a floor");
         }
-        self.metrics.events.tell(|| event);
+        self.metrics.events.publish(|| event);
         Ok(before)
     }
 }
 
-fn lift_floors(fences: &Fences, change: &FloorChange) {
+fn lift_floors(fences: &FenceSet, change: &FloorChange) {
     let before = fences.floors();
-    let is_new = |floor: &&Floor| before.like(floor).is_none();
+    let is_new = |floor: &&Floor| before.with_same_key(floor).is_none();
     for floor in change.floors.all().iter().filter(is_new) {
-        let (pattern, format) = floor.place();
+        let (pattern, format) = floor.sort_key();
         tracing::info!(
             pattern,
             format,
             "marks are forgotten below a new floor; versions up to 0.3.0 refuse these marks"
         );
     }
-    fences.floors.store(Arc::new(before.after(change)));
+    fences.floors.store(Arc::new(before.with_change(change)));
 }

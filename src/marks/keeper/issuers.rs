@@ -12,15 +12,15 @@ use tokio::sync::oneshot;
 
 use super::{Keeper, active};
 use crate::base::{Token, TokenFormat};
-use crate::decide::crew::Level;
-use crate::decide::fence::{Claim, Comparison};
+use crate::decide::fence::{Claim, ClaimComparison};
+use crate::decide::membership::MarkLevel;
 use crate::decide::resource::ResourceEvent;
-use crate::marks::ledger::Presence;
-use crate::observe::events::Actor;
-use crate::observe::statement::Raiser;
+use crate::marks::ledger::UsageTracking;
+use crate::observe::events::RaiseSource;
+use crate::observe::statement::RaiserInfo;
 
 /// The lock services of the configuration. No call waits.
-pub trait Issuers: Debug + Send + Sync {
+pub trait TokenIssuers: Debug + Send + Sync {
     /// Whether only the present holder's token may raise this resource.
     fn must_confirm(&self, resource: &str) -> bool;
 
@@ -55,7 +55,7 @@ pub trait Issuers: Debug + Send + Sync {
 
 /// What a lock service has said about the lock of a resource.
 #[derive(Clone, Copy, Debug)]
-pub struct LockNews {
+pub struct LockUpdate {
     /// The present holder's token.
     pub holder: Option<Token>,
     /// The holder of this token is certainly gone. Every successor has a higher one.
@@ -64,7 +64,7 @@ pub struct LockNews {
     pub is_first: bool,
 }
 
-impl LockNews {
+impl LockUpdate {
     /// The mark that shuts out the holders that are gone. It is never above a successor's token.
     fn mark(self, highest: Token, is_vacant: bool) -> Option<Token> {
         let is_overtaken = !is_vacant && self.holder.is_some_and(|holder| holder > highest);
@@ -75,14 +75,14 @@ impl LockNews {
 
 /// The lock services of the configuration, if it has any. No call to them holds the mutex.
 #[derive(Default)]
-pub(super) struct CurrentIssuers(Mutex<Option<Arc<dyn Issuers>>>);
+pub(super) struct CurrentIssuers(Mutex<Option<Arc<dyn TokenIssuers>>>);
 
 impl CurrentIssuers {
-    pub(super) fn get(&self) -> Option<Arc<dyn Issuers>> {
+    pub(super) fn get(&self) -> Option<Arc<dyn TokenIssuers>> {
         self.0.lock().clone()
     }
 
-    pub(super) fn set(&self, issuers: Option<Arc<dyn Issuers>>) {
+    pub(super) fn set(&self, issuers: Option<Arc<dyn TokenIssuers>>) {
         *self.0.lock() = issuers;
     }
 
@@ -90,7 +90,7 @@ impl CurrentIssuers {
         self.get().is_some_and(|issuers| issuers.must_confirm(resource))
     }
 
-    pub(super) fn note_raise(&self, resource: &str) {
+    pub(super) fn record_raise(&self, resource: &str) {
         if let Some(issuers) = self.get() {
             issuers.note_raise(resource);
         }
@@ -98,7 +98,7 @@ impl CurrentIssuers {
 }
 
 impl Keeper {
-    pub(crate) fn issuers(&self) -> Option<Arc<dyn Issuers>> {
+    pub(crate) fn issuers(&self) -> Option<Arc<dyn TokenIssuers>> {
         self.issuers.get()
     }
 
@@ -111,7 +111,7 @@ impl Keeper {
             .unwrap_or_else(|| "the lock".to_owned())
     }
 
-    pub(crate) fn note_forgotten(&self, resource: &str) {
+    pub(crate) fn record_forgotten(&self, resource: &str) {
         let Some(issuers) = self.issuers.get() else { return };
         issuers.note_forgotten(resource);
         // The resource may have come back meanwhile.
@@ -122,42 +122,45 @@ impl Keeper {
 
     /// [`Keeper::shut_out`] for a resource that this gate has not joined, and so for all gates. It costs a call to the
     /// store, but doesn't wait.
-    pub(crate) fn shut_out_unjoined(&self, resource: &str, news: LockNews) {
-        if let Presence::Shared(crew) = self.ledger.footprint().presence
-            && self.fences.is_away(resource)
+    pub(crate) fn shut_out_unjoined(&self, resource: &str, update: LockUpdate) {
+        if let UsageTracking::Shared(group) = self.ledger.footprint().usage_tracking
+            && self.fences.is_unjoined(resource)
         {
-            let lift = move |highest: Level| {
-                let token = news.mark(highest.token, highest.is_vacant)?;
-                Some(Level {
+            let lift = move |highest: MarkLevel| {
+                let token = update.mark(highest.token, highest.is_vacant)?;
+                Some(MarkLevel {
                     token,
                     is_vacant: true,
                     ..highest
                 })
             };
-            crew.lift(resource.into(), Box::new(lift));
+            group.raise_unjoined(resource.into(), Box::new(lift));
         }
     }
 
     /// Raises a resource above the holders that are gone, if it has a mark. The call doesn't wait.
-    pub fn shut_out(self: &Arc<Self>, resource: &str, format: TokenFormat, news: LockNews) {
+    pub fn shut_out(self: &Arc<Self>, resource: &str, format: TokenFormat, update: LockUpdate) {
         let key = self.fences.key(resource);
         let Some(fence) = self.fences.at(key) else { return };
         let mut slot = fence.active();
-        let active = active::open(&mut slot, &fence);
+        let active = active::get_or_create(&mut slot, &fence);
         if self.fences.is_unknown(&fence, active) {
-            return active::rest(&mut slot);
+            return active::drop_if_idle(&mut slot);
         }
         let highest = active.core().highest();
-        let mark = highest.and_then(|highest| news.mark(highest, fence.door.is_vacant()));
-        let Some(mark) = mark.filter(|mark| active.core().compare(Claim::Token(*mark)) == Comparison::Raise)
+        let mark = highest.and_then(|highest| update.mark(highest, fence.door.is_vacant()));
+        let Some(mark) =
+            mark.filter(|mark| active.core().compare(Claim::Token(*mark)) == ClaimComparison::Raise)
         else {
-            if news.is_first && highest.is_some() && news.holder.is_none() {
+            if update.is_first && highest.is_some() && update.holder.is_none() {
                 fence.door.set_vacant(true);
             }
-            return active::rest(&mut slot);
+            return active::drop_if_idle(&mut slot);
         };
         active.set_name(resource);
-        let origin = self.raises.source(mark, format, Actor::Watch, Raiser::default());
+        let origin = self
+            .raises
+            .origin(mark, format, RaiseSource::Watch, RaiserInfo::default());
         self.raises.remember(key, origin.clone());
         let event = ResourceEvent::ShutOut {
             token: mark,

@@ -5,35 +5,35 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use super::active::{self, WaiterId, WaiterKind};
-use super::fences::is_away;
-use super::raises::{OfferFlag, Source};
-use super::{Fence, Keeper, LapseWaiter, Refused};
+use super::fences::is_unjoined;
+use super::raises::{ProposalFlag, TokenOrigin};
+use super::{AdmissionError, ExpiryWaiter, Fence, Keeper};
 use crate::base::{Token, TokenFormat};
-use crate::decide::crew::{Level, Want};
-use crate::decide::fence::Key;
-use crate::decide::proof::{Case, CaseRegistry, Finding, NameId};
-use crate::decide::resource::{JoinReply, JoinRequest, LedgerAnswer, OfferOutcome, ResourceEvent};
-use crate::marks::ledger::{CrewReply, Floors, KeeperHandle, Presence, RaisedBy, StoreError};
-use crate::observe::events::Actor;
+use crate::decide::fence::ResourceKey;
+use crate::decide::membership::{MarkLevel, PendingChange};
+use crate::decide::proof::{OrphanRegistry, OrphanedSession, ProbeFinding, ResourceId};
+use crate::decide::resource::{JoinReply, JoinRequest, LedgerResponse, ProposalOutcome, ResourceEvent};
+use crate::marks::ledger::{Floors, JoinResponse, KeeperHandle, LedgerError, RaisedBy, UsageTracking};
+use crate::observe::events::RaiseSource;
 use crate::observe::paced;
-use crate::observe::statement::Raiser;
+use crate::observe::statement::RaiserInfo;
 
 /// A join that the ledger has not answered yet.
 struct PendingJoin {
-    key: Key,
+    key: ResourceKey,
     name: Arc<str>,
-    request: JoinRequest<Source>,
-    offer_flag: Option<OfferFlag>,
+    request: JoinRequest<TokenOrigin>,
+    proposal_flag: Option<ProposalFlag>,
 }
 
 impl Keeper {
     /// Gives a join to the ledger. The caller holds no lock.
     pub(super) fn join(
         self: &Arc<Self>,
-        key: Key,
+        key: ResourceKey,
         name: Arc<str>,
-        request: JoinRequest<Source>,
-        offer_flag: Option<OfferFlag>,
+        request: JoinRequest<TokenOrigin>,
+        proposal_flag: Option<ProposalFlag>,
     ) {
         let keeper = Arc::clone(self);
         let purpose = request.purpose;
@@ -41,26 +41,26 @@ impl Keeper {
             key,
             name: Arc::clone(&name),
             request,
-            offer_flag,
+            proposal_flag,
         };
-        self.fences.let_deletions_pass();
-        match self.ledger.footprint().presence {
-            Presence::Shared(crew) => {
-                let offer = join.request.offered_by().zip(purpose.offer);
-                let raised_by = offer.and_then(|(origin, level)| origin.record_for(level.token));
+        self.fences.wait_for_deletions();
+        match self.ledger.footprint().usage_tracking {
+            UsageTracking::Shared(group) => {
+                let proposal = join.request.proposed_by().zip(purpose.proposed_token);
+                let raised_by = proposal.and_then(|(origin, level)| origin.record_for(level.token));
                 let on_reply = move |result: Result<_, _>| keeper.joined(join, result.map(Some));
-                crew.join(name, purpose, raised_by, Box::new(on_reply));
+                group.join(name, purpose, raised_by, Box::new(on_reply));
             }
-            Presence::Alone(uses) => {
+            UsageTracking::Alone(uses) => {
                 let done = move |result: Result<(), _>| keeper.joined(join, result.map(|()| None));
-                uses.join(NameId::of(&name), Box::new(done));
+                uses.join(ResourceId::of(&name), Box::new(done));
             }
-            Presence::Unrecorded => unreachable!("a fence is away only if the ledger records uses"),
+            UsageTracking::Unrecorded => unreachable!("a fence is away only if the ledger records uses"),
         }
     }
 
     /// Only a shared ledger has a reply.
-    fn joined(self: &Arc<Self>, join: PendingJoin, result: Result<Option<CrewReply>, StoreError>) {
+    fn joined(self: &Arc<Self>, join: PendingJoin, result: Result<Option<JoinResponse>, LedgerError>) {
         let fence = &self
             .fences
             .at(join.key)
@@ -70,13 +70,16 @@ impl Keeper {
             self.in_use.add(join.key, &join.name);
         }
         // Before the door opens, because a pipeline's command passes it without the lock.
-        if let (Ok(Some(CrewReply { has_raised: true, .. })), Some(offer_flag)) = (&result, &join.offer_flag)
+        if let (Ok(Some(JoinResponse { has_raised: true, .. })), Some(proposal_flag)) =
+            (&result, &join.proposal_flag)
         {
-            offer_flag.set();
+            proposal_flag.set();
         }
         let event = ResourceEvent::Joined {
-            answer: self.join_answer(&join, &result),
-            may_raise: join.request.has_offer() && self.is_owner() && !self.issuers.must_confirm(&join.name),
+            response: self.join_response(&join, &result),
+            may_raise: join.request.has_proposal()
+                && self.is_owner()
+                && !self.issuers.must_confirm(&join.name),
             request: join.request,
         };
         let mut slot = fence.active();
@@ -85,36 +88,36 @@ impl Keeper {
             .expect("a fence that joins keeps its active state");
         let deferred = self.handle(fence, active, event);
         if let Ok(Some(reply)) = &result {
-            self.note_raiser(join.key, active, reply.raised_by.as_deref());
+            self.record_raiser(join.key, active, reply.raised_by.as_deref());
         }
         // The offer has begun a raise, so the door is still shut.
-        if let Some(offer_flag) = join.offer_flag.filter(|_| deferred.has_raised) {
-            offer_flag.set();
+        if let Some(proposal_flag) = join.proposal_flag.filter(|_| deferred.has_raised) {
+            proposal_flag.set();
         }
-        active::rest(&mut slot);
+        active::drop_if_idle(&mut slot);
         drop(slot);
         self.carry_out(fence, deferred);
     }
 
     /// The ledger's result as the machine takes it. A failure goes to the log.
-    fn join_answer(
+    fn join_response(
         &self,
         join: &PendingJoin,
-        result: &Result<Option<CrewReply>, StoreError>,
-    ) -> LedgerAnswer<JoinReply> {
+        result: &Result<Option<JoinResponse>, LedgerError>,
+    ) -> LedgerResponse<JoinReply> {
         match result {
-            Ok(None) => LedgerAnswer::Done,
-            Ok(Some(reply)) => LedgerAnswer::Shared(self.complete_reply(join, reply)),
+            Ok(None) => LedgerResponse::Done,
+            Ok(Some(reply)) => LedgerResponse::Shared(self.complete_reply(join, reply)),
             Err(error) => {
                 log_failure(&join.name, error);
-                LedgerAnswer::Failed
+                LedgerResponse::Failed
             }
         }
     }
 
     /// Adds what the watch knows of the resource's lock. A mark that the request can't be compared with goes to the log.
-    fn complete_reply(&self, join: &PendingJoin, reply: &CrewReply) -> JoinReply {
-        let mark = reply.standing.mark;
+    fn complete_reply(&self, join: &PendingJoin, reply: &JoinResponse) -> JoinReply {
+        let mark = reply.join_result.mark;
         let conflict = join.request.conflict_with(mark);
         if let Some(format) = conflict {
             log_failure(&join.name, &conflict_error(format, join.request.purpose.format));
@@ -124,9 +127,9 @@ impl Keeper {
             .get()
             .filter(|_| mark.is_some() && conflict.is_none());
         JoinReply {
-            standing: reply.standing,
-            asked_at: self.clock.moment(reply.asked_at),
-            offer: OfferOutcome::of(reply.has_raised, reply.has_wanted, reply.before),
+            join_result: reply.join_result,
+            asked_at: self.clock.moment(reply.sent_at),
+            proposal: ProposalOutcome::of(reply.has_raised, reply.wrote_pending_change, reply.before),
             is_unheld: issuers
                 .inspect(|issuers| issuers.note_raise(&join.name))
                 .is_some_and(|issuers| issuers.is_unheld(&join.name)),
@@ -134,8 +137,8 @@ impl Keeper {
     }
 }
 
-fn conflict_error(of_mark: TokenFormat, of_token: TokenFormat) -> StoreError {
-    StoreError::Failed(format!(
+fn conflict_error(of_mark: TokenFormat, of_token: TokenFormat) -> LedgerError {
+    LedgerError::Failed(format!(
         "its mark is a token of the format {}, which can't be compared with one of the format {}; give the resource \
          another name, or reset it",
         of_mark.as_str(),
@@ -143,8 +146,8 @@ fn conflict_error(of_mark: TokenFormat, of_token: TokenFormat) -> StoreError {
     ))
 }
 
-fn log_failure(resource: &str, error: &StoreError) {
-    if !matches!(error, StoreError::NotOwner) {
+fn log_failure(resource: &str, error: &LedgerError) {
+    if !matches!(error, LedgerError::NotOwner) {
         paced!(error, resource, %error, "the use of a resource can't be recorded: its requests get 503");
     }
 }
@@ -156,7 +159,7 @@ pub(super) struct MarkFetch<'a, 'k> {
     name: &'a str,
     format: TokenFormat,
     waiter: Option<WaiterId>,
-    lapse: Option<LapseWaiter>,
+    expiry: Option<ExpiryWaiter>,
 }
 
 impl<'a, 'k> MarkFetch<'a, 'k> {
@@ -172,26 +175,26 @@ impl<'a, 'k> MarkFetch<'a, 'k> {
             name,
             format,
             waiter: None,
-            lapse: keeper.ownership.lapse_waiter(),
+            expiry: keeper.ownership.expiry_waiter(),
         }
     }
 
-    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Refused>> {
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), AdmissionError>> {
         if self
-            .lapse
+            .expiry
             .as_mut()
-            .is_some_and(|lapse| lapse.poll_lapsed(cx).is_ready())
+            .is_some_and(|expiry| expiry.poll_expired(cx).is_ready())
         {
-            return Poll::Ready(Err(Refused::NotOwner));
+            return Poll::Ready(Err(AdmissionError::NotOwner));
         }
         let mut slot = self.fence.active();
-        if !self.keeper.fences.is_one_of_several || !is_away(self.fence, slot.as_deref()) {
+        if !self.keeper.fences.is_one_of_several || !is_unjoined(self.fence, slot.as_deref()) {
             return Poll::Ready(Ok(()));
         }
-        let active = active::open(&mut slot, self.fence);
+        let active = active::get_or_create(&mut slot, self.fence);
         active.set_name(self.name);
         if self.waiter.is_some() && active.machine.has_join_failed() {
-            return Poll::Ready(Err(Refused::Unstored));
+            return Poll::Ready(Err(AdmissionError::Unstored));
         }
         let event = ResourceEvent::FetchMark { format: self.format };
         let deferred = self.keeper.handle(self.fence, active, event);
@@ -205,28 +208,28 @@ impl<'a, 'k> MarkFetch<'a, 'k> {
 impl Drop for MarkFetch<'_, '_> {
     fn drop(&mut self) {
         if let Some(id) = self.waiter {
-            active::forget(self.fence, id);
+            active::remove_waiter(self.fence, id);
         }
     }
 }
 
 impl KeeperHandle for Keeper {
-    fn wanted(self: Arc<Self>, name: &str, want: Want, raised_by: RaisedBy) {
+    fn on_pending_change(self: Arc<Self>, name: &str, pending_change: PendingChange, raised_by: RaisedBy) {
         let Some(fence) = self.fences.get(name) else {
             return;
         };
         let mut slot = fence.active();
-        let active = active::open(&mut slot, &fence);
+        let active = active::get_or_create(&mut slot, &fence);
         active.set_name(name);
-        let deferred = self.handle(&fence, active, ResourceEvent::Wanted(want));
-        self.note_raiser(fence.key(), active, raised_by.as_deref());
-        active::rest(&mut slot);
+        let deferred = self.handle(&fence, active, ResourceEvent::ChangePending(pending_change));
+        self.record_raiser(fence.key(), active, raised_by.as_deref());
+        active::drop_if_idle(&mut slot);
         drop(slot);
         self.carry_out(&fence, deferred);
     }
 
-    fn leave_early(&self) -> Option<Duration> {
-        self.end_brief_uses()
+    fn release_eagerly(&self) -> Option<Duration> {
+        self.release_eagerly()
     }
 
     fn has_waiters(&self, name: &str) -> bool {
@@ -247,43 +250,46 @@ impl KeeperHandle for Keeper {
         self.fences.floors.store(Arc::new(floors));
     }
 
-    fn lifted(&self, name: &str, before: Token, level: Level) {
-        let source = self
-            .raises
-            .source(level.token, level.format, Actor::Watch, Raiser::default());
-        self.raises.tell_raise(name, level, Some(before), &source);
+    fn on_unjoined_raise(&self, name: &str, before: Token, level: MarkLevel) {
+        let source = self.raises.origin(
+            level.token,
+            level.format,
+            RaiseSource::Watch,
+            RaiserInfo::default(),
+        );
+        self.raises.report_raise(name, level, Some(before), &source);
         self.raises.remember(self.fences.key(name), source);
     }
 
-    fn forgotten(&self, names: &[Arc<str>]) {
+    fn on_marks_forgotten(&self, names: &[Arc<str>]) {
         self.metrics.forgetting.marks.inc_by(names.len() as u64);
-        names.iter().for_each(|name| self.note_forgotten(name));
+        names.iter().for_each(|name| self.record_forgotten(name));
     }
 
-    fn lost_case(&self, number: u64) -> Option<Arc<Case>> {
-        self.doubts.lost_case(number)
+    fn lost_session_orphan(&self, number: u64) -> Option<Arc<OrphanedSession>> {
+        self.doubts.lost_orphan(number)
     }
 
-    fn found(self: Arc<Self>, case: Arc<Case>, finding: Finding) {
-        self.report([(case, finding)]);
+    fn on_probe_finding(self: Arc<Self>, orphan: Arc<OrphanedSession>, finding: ProbeFinding) {
+        self.report([(orphan, finding)]);
     }
 
     fn is_settled(&self) -> bool {
-        Keeper::is_settled(self) && !self.doubts.has_open_cases()
+        Keeper::is_settled(self) && !self.doubts.has_open_orphans()
     }
 
     fn follows_marks(&self) -> bool {
         self.issuers.get().is_some()
     }
 
-    fn hear_of_mark(&self, name: &str, exists: bool) {
+    fn on_mark_event(&self, name: &str, exists: bool) {
         match exists {
-            true => self.issuers.note_raise(name),
-            false => self.note_forgotten(name),
+            true => self.issuers.record_raise(name),
+            false => self.record_forgotten(name),
         }
     }
 
-    fn cases(&self) -> &CaseRegistry {
-        &self.doubts.cases
+    fn orphans(&self) -> &OrphanRegistry {
+        &self.doubts.orphans
     }
 }

@@ -13,11 +13,11 @@
 mod abandoned;
 mod active;
 mod admission;
-mod ask;
-mod brief;
+mod claim;
 mod confirmation;
 mod current;
 mod doubts;
+mod eager_release;
 mod effects;
 mod fence_ref;
 mod fences;
@@ -54,97 +54,103 @@ use smallvec::SmallVec;
 pub(crate) use self::abandoned::AbandonedWrite;
 use self::abandoned::AbandonedWrites;
 use self::active::{ActiveFence, WaiterKind};
-pub(crate) use self::admission::Begun;
-pub use self::admission::{Admission, Admitted, WaitLimit};
-pub use self::ask::{Ask, Refused};
+pub(crate) use self::admission::StartedRaise;
+pub use self::admission::{AdmittedFlight, PendingAdmission, WaitLimit};
+pub use self::claim::{AdmissionError, FenceClaim};
 pub use self::current::CurrentKeeper;
-use self::doubts::Doubts;
-pub(crate) use self::doubts::{Awaited, ClosedSession};
-use self::fences::Fences;
-pub use self::flight::{Cut, Flight, Lost, Watch};
+use self::doubts::DoubtTracker;
+pub(crate) use self::doubts::{ClosedSession, RaiseBlocker};
+use self::fences::FenceSet;
+pub use self::flight::{Flight, FlightCut, FlightWatch, LostResponse};
 use self::floors::FloorWriter;
-use self::in_use::InUse;
+use self::in_use::JoinedResources;
 use self::issuers::CurrentIssuers;
-pub use self::issuers::{Issuers, LockNews};
+pub use self::issuers::{LockUpdate, TokenIssuers};
 pub use self::observed::OBSERVED_MAX;
 pub(crate) use self::operator::ResetOutcome;
-pub use self::operator::{FenceView, OperatorError, Page, Reset};
-pub use self::ownership::LapseWaiter;
-pub use self::ownership::LapseWaiter as Place; // its name in the first release
+pub use self::operator::{FencePage, FenceView, OperatorError, ResetRequest};
+pub use self::ownership::ExpiryWaiter;
 use self::ownership::Ownership;
 use self::persisting::UnstoredRaises;
-pub(crate) use self::raises::Access;
 use self::raises::RaiseLog;
-use self::recent::Recent;
-pub(crate) use self::renames::Linking;
-use self::renames::RenameHolds;
+pub(crate) use self::raises::ResourceAccess;
+use self::recent::RecentMap;
+use self::renames::RenameBarriers;
+pub(crate) use self::renames::RenameTracker;
 pub use self::session_watch::SessionWatch;
-pub(crate) use self::sessions::{Recorded, Recording};
-use self::sweeper::Sweeper;
-use self::timer::Timer;
+pub(crate) use self::sessions::{PendingSessionRecord, RecordedSession};
+use self::sweeper::IdleMarkSweeper;
+use self::timer::FenceTimer;
 use self::token_order::TokenOrder;
 use self::work::WorkCounter;
-pub(crate) use self::work::{Busy, Work};
+pub(crate) use self::work::{WorkGuard, WorkKind};
 use crate::base::{Clock, Reason, Token};
-use crate::decide::fence::{Held, Key, TableBuilder};
-use crate::marks::ledger::vacant::Vacant;
-use crate::marks::ledger::{KeeperHandle, Ledger, Presence, RaiseRecords, StoreError};
+use crate::decide::fence::{FenceHandle, FenceTableBuilder, ResourceKey};
+use crate::marks::ledger::vacant::StandbyLedger;
+use crate::marks::ledger::{KeeperHandle, Ledger, LedgerError, RaiseRecorder, UsageTracking};
 use crate::observe::events::LastRaise;
-use crate::observe::statement::{Remarks, Statement};
-use crate::observe::{Decision, Metrics};
+use crate::observe::statement::{ClientStatement, EventRemarks};
+use crate::observe::{Metrics, RequestDecision};
+#[doc(hidden)]
+pub use crate::released::names::marks::keeper::*;
 
 /// A fence in the keeper's table.
-type Fence<'k> = Held<'k, ActiveFence>;
+type Fence<'k> = FenceHandle<'k, ActiveFence>;
 
 /// The state of all fences of this process.
 pub struct Keeper {
-    pub(crate) fences: Fences,
+    pub(crate) fences: FenceSet,
     floor_writer: FloorWriter,
-    sweeper: Arc<Sweeper>,
+    sweeper: Arc<IdleMarkSweeper>,
     token_order: TokenOrder,
     ledger: Arc<dyn Ledger>,
     pub(crate) ownership: Ownership,
     metrics: Arc<Metrics>,
     clock: Clock,
-    in_use: Arc<InUse>,
+    in_use: Arc<JoinedResources>,
     pub(crate) work: WorkCounter,
-    pub(crate) doubts: Doubts,
+    pub(crate) doubts: DoubtTracker,
     pub(crate) abandoned: AbandonedWrites,
     /// The highest tokens that rules in observe mode have seen.
-    observed: Mutex<Recent<Token>>,
+    observed: Mutex<RecentMap<Token>>,
     raises: RaiseLog,
-    renames: RenameHolds,
+    renames: RenameBarriers,
     issuers: CurrentIssuers,
-    timer: Timer,
+    timer: FenceTimer,
     unstored: UnstoredRaises,
 }
 
 impl Keeper {
-    /// A keeper for a ledger whose marks are in `marks`. Raises wait for `hold` from now on, since the last
-    /// run did not stop cleanly. `hold` is zero if it did.
+    /// A keeper for a ledger whose marks are in `marks`. Raises wait for `recovery_wait` from now on, since the last
+    /// run did not stop cleanly. `recovery_wait` is zero if it did.
     #[must_use]
-    pub fn new(marks: Marks, ledger: Arc<dyn Ledger>, metrics: Arc<Metrics>, hold: Duration) -> Arc<Keeper> {
-        Keeper::since(Instant::now(), marks, ledger, metrics, hold)
+    pub fn new(
+        marks: LoadedMarks,
+        ledger: Arc<dyn Ledger>,
+        metrics: Arc<Metrics>,
+        recovery_wait: Duration,
+    ) -> Arc<Keeper> {
+        Keeper::since(Instant::now(), marks, ledger, metrics, recovery_wait)
     }
 
     /// The same, but the wait counts from `begun`, which is past.
     #[must_use]
     pub fn since(
         begun: Instant,
-        marks: Marks,
+        marks: LoadedMarks,
         ledger: Arc<dyn Ledger>,
         metrics: Arc<Metrics>,
-        hold: Duration,
+        recovery_wait: Duration,
     ) -> Arc<Keeper> {
-        let fences = Fences::new(marks, ledger.floors(), ledger.footprint().presence);
+        let fences = FenceSet::new(marks, ledger.floors(), ledger.footprint().usage_tracking);
         let (clock, in_use) = (Clock::new(), Arc::default());
         let keeper = Arc::new(Keeper {
             fences,
-            doubts: Doubts::new(Arc::clone(&ledger), Arc::clone(&in_use), begun, hold),
+            doubts: DoubtTracker::new(Arc::clone(&ledger), Arc::clone(&in_use), begun, recovery_wait),
             floor_writer: FloorWriter::new(Arc::clone(&ledger), Arc::clone(&metrics)),
             ownership: Ownership::new(&ledger),
             raises: RaiseLog::new(&*ledger, Arc::clone(&metrics)),
-            renames: RenameHolds::default(),
+            renames: RenameBarriers::default(),
             sweeper: Arc::default(),
             token_order: TokenOrder::default(),
             in_use,
@@ -153,27 +159,32 @@ impl Keeper {
             clock,
             work: WorkCounter::default(),
             abandoned: AbandonedWrites::default(),
-            observed: Mutex::new(Recent::new(OBSERVED_MAX)),
+            observed: Mutex::new(RecentMap::new(OBSERVED_MAX)),
             issuers: CurrentIssuers::default(),
-            timer: Timer::new(clock),
+            timer: FenceTimer::new(clock),
             unstored: UnstoredRaises::default(),
         });
         let records = keeper.ledger.footprint().raises;
-        for (name, record) in records.into_iter().flat_map(RaiseRecords::take_loaded) {
+        for (name, record) in records.into_iter().flat_map(RaiseRecorder::take_loaded) {
             keeper.raises.learn(keeper.fences.key(&name), &record);
         }
-        if let Presence::Shared(crew) = keeper.ledger.footprint().presence {
+        if let UsageTracking::Shared(group) = keeper.ledger.footprint().usage_tracking {
             let handle: Arc<dyn KeeperHandle> = keeper.clone();
-            crew.attach(Arc::downgrade(&handle));
+            group.attach(Arc::downgrade(&handle));
         }
-        Timer::start(&keeper);
+        FenceTimer::start(&keeper);
         keeper
     }
 
     /// The keeper of a standby instance. It admits no fenced request.
     #[must_use]
     pub fn vacant(metrics: Arc<Metrics>) -> Arc<Keeper> {
-        Keeper::new(Marks::default(), Arc::new(Vacant), metrics, Duration::ZERO)
+        Keeper::new(
+            LoadedMarks::default(),
+            Arc::new(StandbyLedger),
+            metrics,
+            Duration::ZERO,
+        )
     }
 
     /// Whether this instance may let fenced requests through at this moment.
@@ -208,7 +219,7 @@ impl Keeper {
 
     /// This instance is not sure any more that it is the owner. That ends all requests under way, also if the
     /// instance is sure again later. The writes past their commit point are then in doubt.
-    pub fn lapse(&self) {
+    pub fn expire(&self) {
         self.ownership.wake_all();
     }
 
@@ -222,19 +233,19 @@ impl Keeper {
     #[must_use]
     pub fn fences(&self) -> usize {
         let table = &self.fences.table;
-        table.count().saturating_sub(table.unused_bare())
+        table.count().saturating_sub(table.unused_unmarked())
     }
 
     /// How many writes were admitted and have not ended. While writes begin and end, the number may be too
     /// high, but never too low.
     #[must_use]
     pub fn in_flight(&self) -> i64 {
-        i64::try_from(self.work.count(&Work::WRITES)).unwrap_or(i64::MAX)
+        i64::try_from(self.work.count(&WorkKind::WRITES)).unwrap_or(i64::MAX)
     }
 
     /// Whether marks can't be made durable now, as far as is known.
     #[must_use]
-    pub fn store_is_failing(&self) -> bool {
+    pub fn ledger_is_failing(&self) -> bool {
         self.unstored.any() || self.ledger.is_failing()
     }
 
@@ -242,15 +253,18 @@ impl Keeper {
     ///
     /// # Errors
     /// The rule would refuse the request if it enforced.
-    pub fn observe(&self, asks: &[Ask<'_>]) -> Result<Decision, Refused> {
-        let keys: SmallVec<[Key; 2]> = asks.iter().map(|ask| self.fences.key(ask.name)).collect();
-        observed::see(&mut self.observed.lock(), asks, &keys)
+    pub fn observe(&self, claims: &[FenceClaim<'_>]) -> Result<RequestDecision, AdmissionError> {
+        let keys: SmallVec<[ResourceKey; 2]> = claims
+            .iter()
+            .map(|fence_claim| self.fences.key(fence_claim.name))
+            .collect();
+        observed::observe(&mut self.observed.lock(), claims, &keys)
     }
 
     /// Forgets the marks of rules in observe mode.
     pub(crate) fn forget_observed(&self) {
         let _freed_without_the_lock =
-            std::mem::replace(&mut *self.observed.lock(), Recent::new(OBSERVED_MAX));
+            std::mem::replace(&mut *self.observed.lock(), RecentMap::new(OBSERVED_MAX));
     }
 
     /// How many resources have marks of rules in observe mode.
@@ -284,9 +298,9 @@ impl Keeper {
         &self,
         resource: &str,
         highest: Option<&str>,
-        client: Option<Arc<Statement>>,
+        client: Option<Arc<ClientStatement>>,
         write: bool,
-    ) -> (Option<LastRaise>, Remarks) {
+    ) -> (Option<LastRaise>, EventRemarks) {
         let key = self.fences.key(resource);
         let is_only_read = || self.fences.at(key).is_some_and(|fence| fence.is_only_read());
         self.raises
@@ -301,19 +315,19 @@ impl Keeper {
 
     /// How much of the wait after a crash is left at most. While it waits for proof, this is at least a second.
     #[must_use]
-    pub fn hold_left(&self) -> Duration {
-        self.doubts.hold_left()
+    pub fn recovery_wait_left(&self) -> Duration {
+        self.doubts.recovery_wait_left()
     }
 
     /// What a change of this resource waits for, besides ordinary answers and this gate's store. The text names hosts, so it is
     /// not for clients.
-    pub(crate) fn awaited(&self, resource: &str) -> Option<(Awaited, String)> {
-        let abandoned = || Some((Awaited::AbandonedWrite, self.abandoned.oldest_on(resource)?));
-        abandoned().or_else(|| self.doubts.awaited(self.fences.key(resource), resource))
+    pub(crate) fn blocker_of(&self, resource: &str) -> Option<(RaiseBlocker, String)> {
+        let abandoned = || Some((RaiseBlocker::AbandonedWrite, self.abandoned.oldest_on(resource)?));
+        abandoned().or_else(|| self.doubts.blocker_of(self.fences.key(resource), resource))
     }
 
     /// Tells operators why a write on these resources is in doubt for `settle_after`.
-    pub(crate) fn tell_interrupted<'r>(
+    pub(crate) fn report_interrupted<'r>(
         &self,
         listener: &str,
         resources: impl Iterator<Item = &'r str>,
@@ -321,37 +335,39 @@ impl Keeper {
         why: &Arc<str>,
     ) {
         let keys = resources.map(|name| self.fences.key(name));
-        self.doubts.interrupted.tell(listener, keys, settle_after, why);
+        self.doubts
+            .causes
+            .report_running(listener, keys, settle_after, why);
     }
 
     /// Tells operators why a closed session on these resources is in doubt for `settle_after`.
-    pub(crate) fn tell_closed<'r>(
+    pub(crate) fn report_closed<'r>(
         &self,
         resources: impl Iterator<Item = &'r str>,
         settle_after: Duration,
         closed: ClosedSession,
     ) {
         let keys = resources.map(|name| self.fences.key(name));
-        self.doubts.interrupted.tell_closed(keys, settle_after, closed);
+        self.doubts.causes.report_closed(keys, settle_after, closed);
     }
 
     /// Whether no write may still take effect. If this is true when all listeners are closed, the stop is
     /// clean.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        self.in_flight() == 0 && self.in_doubt() == 0 && self.hold_left().is_zero()
+        self.in_flight() == 0 && self.in_doubt() == 0 && self.recovery_wait_left().is_zero()
     }
 
     /// Stops the timer and closes the ledger. The ledger first commits the raises that it has already got.
     ///
     /// # Errors
     /// The ledger failed. The next start then treats this stop as unclean.
-    pub fn close(&self, clean: bool) -> Result<(), StoreError> {
+    pub fn close(&self, clean: bool) -> Result<(), LedgerError> {
         self.timer.stop();
         self.sweeper.stop();
         let sessions = self.ledger.footprint().sessions;
-        if let Some(sessions) = sessions.filter(|_| self.doubts.has_open_cases()) {
-            sessions.keep();
+        if let Some(sessions) = sessions.filter(|_| self.doubts.has_open_orphans()) {
+            sessions.keep_after_stop();
         }
         self.ledger.close(clean)
     }
@@ -360,7 +376,7 @@ impl Keeper {
     ///
     /// # Errors
     /// The ledger failed. A later start then waits longer than necessary.
-    pub fn note_settle_after(&self, settle_after: Duration) -> Result<(), StoreError> {
+    pub fn record_settle_after(&self, settle_after: Duration) -> Result<(), LedgerError> {
         self.ledger.note_settle_after(settle_after)
     }
 }
@@ -376,9 +392,9 @@ impl std::fmt::Debug for Keeper {
 
 /// The marks that a ledger had at the start, for a new [`Keeper`].
 #[derive(Debug, Default)]
-pub struct Marks(TableBuilder<ActiveFence>);
+pub struct LoadedMarks(FenceTableBuilder<ActiveFence>);
 
-impl Marks {
+impl LoadedMarks {
     /// Adds one mark of the ledger.
     pub fn load(&mut self, name: &str, token: Token) {
         self.0.load(name, token);

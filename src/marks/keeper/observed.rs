@@ -5,21 +5,25 @@
 //! are kept. A resource whose mark was forgotten counts as never seen, so nothing is reported as refused
 //! because of it.
 
-use super::recent::Recent;
-use super::{Ask, Refused};
+use super::recent::RecentMap;
+use super::{AdmissionError, FenceClaim};
 use crate::base::Token;
-use crate::decide::fence::{Claim, Key};
-use crate::observe::Decision;
+use crate::decide::fence::{Claim, ResourceKey};
+use crate::observe::RequestDecision;
 
 /// How many observed resources are kept at most.
 pub const OBSERVED_MAX: usize = 500_000;
 
 /// Compares a request with all its resources at once and, unless it would be refused, notes its tokens.
 /// `keys` are the keys of the asks' resources.
-pub(super) fn see(marks: &mut Recent<Token>, asks: &[Ask<'_>], keys: &[Key]) -> Result<Decision, Refused> {
-    let decision = compare(marks, asks, keys)?;
-    for (ask, key) in asks.iter().zip(keys) {
-        if let Claim::Token(token) = ask.claim {
+pub(super) fn observe(
+    marks: &mut RecentMap<Token>,
+    claims: &[FenceClaim<'_>],
+    keys: &[ResourceKey],
+) -> Result<RequestDecision, AdmissionError> {
+    let decision = compare(marks, claims, keys)?;
+    for (fence_claim, key) in claims.iter().zip(keys) {
+        if let Claim::Token(token) = fence_claim.claim {
             let highest = marks.get(*key).map_or(token, |highest| highest.max(token));
             marks.put(*key, highest);
         }
@@ -27,35 +31,43 @@ pub(super) fn see(marks: &mut Recent<Token>, asks: &[Ask<'_>], keys: &[Key]) -> 
     Ok(decision)
 }
 
-fn compare(marks: &Recent<Token>, asks: &[Ask<'_>], keys: &[Key]) -> Result<Decision, Refused> {
-    let mut decision = Decision::Passed;
-    let mut leap = None;
-    for (index, (ask, key)) in asks.iter().zip(keys).enumerate() {
+fn compare(
+    marks: &RecentMap<Token>,
+    claims: &[FenceClaim<'_>],
+    keys: &[ResourceKey],
+) -> Result<RequestDecision, AdmissionError> {
+    let mut decision = RequestDecision::Passed;
+    let mut step_too_large = None;
+    for (index, (fence_claim, key)) in claims.iter().zip(keys).enumerate() {
         let highest = marks.get(*key);
-        match highest.and_then(|highest| ask.refusal(index, highest)) {
+        match highest.and_then(|highest| fence_claim.refusal(index, highest)) {
             // A stale or missing token of another ask is reported first.
-            Some(too_large @ Refused::StepTooLarge { .. }) => leap = leap.or(Some(too_large)),
+            Some(too_large @ AdmissionError::StepTooLarge { .. }) => {
+                step_too_large = step_too_large.or(Some(too_large))
+            }
             Some(refused) => return Err(refused),
-            None => match ask.claim {
-                Claim::Token(token) if highest != Some(token) => decision = Decision::Raised,
-                Claim::Token(_) if decision == Decision::Passed => decision = Decision::Admitted,
+            None => match fence_claim.claim {
+                Claim::Token(token) if highest != Some(token) => decision = RequestDecision::Raised,
+                Claim::Token(_) if decision == RequestDecision::Passed => {
+                    decision = RequestDecision::Admitted
+                }
                 Claim::Token(_) | Claim::Without { .. } => {}
             },
         }
     }
-    leap.map_or(Ok(decision), Err)
+    step_too_large.map_or(Ok(decision), Err)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{OBSERVED_MAX, Recent, see};
+    use super::{OBSERVED_MAX, RecentMap, observe};
     use crate::base::{Token, TokenFormat};
-    use crate::decide::fence::{Claim, Key, Table, TableBuilder};
-    use crate::marks::keeper::{Ask, Refused};
-    use crate::observe::Decision;
+    use crate::decide::fence::{Claim, FenceTable, FenceTableBuilder, ResourceKey};
+    use crate::marks::keeper::{AdmissionError, FenceClaim};
+    use crate::observe::RequestDecision;
 
-    fn ask(name: &str, token: u128) -> Ask<'_> {
-        Ask {
+    fn ask(name: &str, token: u128) -> FenceClaim<'_> {
+        FenceClaim {
             name,
             claim: Claim::Token(Token(token)),
             format: TokenFormat::Integer,
@@ -65,36 +77,42 @@ mod tests {
 
     /// Observes with keys as the keeper makes them.
     struct Watcher {
-        table: Table<()>,
-        marks: Recent<Token>,
+        table: FenceTable<()>,
+        marks: RecentMap<Token>,
     }
 
     impl Watcher {
         fn new() -> Watcher {
             Watcher {
-                table: TableBuilder::default().build(),
-                marks: Recent::new(OBSERVED_MAX),
+                table: FenceTableBuilder::default().build(),
+                marks: RecentMap::new(OBSERVED_MAX),
             }
         }
 
-        fn see(&mut self, asks: &[Ask<'_>]) -> Result<Decision, Refused> {
-            let keys: Vec<Key> = asks.iter().map(|ask| self.table.key(ask.name)).collect();
-            see(&mut self.marks, asks, &keys)
+        fn observe(&mut self, claims: &[FenceClaim<'_>]) -> Result<RequestDecision, AdmissionError> {
+            let keys: Vec<ResourceKey> = claims
+                .iter()
+                .map(|fence_claim| self.table.key(fence_claim.name))
+                .collect();
+            observe(&mut self.marks, claims, &keys)
         }
     }
 
     #[test]
     fn a_request_with_one_stale_token_changes_no_mark() {
         let mut watcher = Watcher::new();
-        assert_eq!(watcher.see(&[ask("a", 1), ask("b", 5)]), Ok(Decision::Raised));
+        assert_eq!(
+            watcher.observe(&[ask("a", 1), ask("b", 5)]),
+            Ok(RequestDecision::Raised)
+        );
         let (index, highest) = (1, Token(5));
         assert_eq!(
-            watcher.see(&[ask("a", 2), ask("b", 4)]),
-            Err(Refused::Stale { index, highest })
+            watcher.observe(&[ask("a", 2), ask("b", 4)]),
+            Err(AdmissionError::Stale { index, highest })
         );
         assert_eq!(
-            watcher.see(&[ask("a", 1), ask("b", 5)]),
-            Ok(Decision::Admitted),
+            watcher.observe(&[ask("a", 1), ask("b", 5)]),
+            Ok(RequestDecision::Admitted),
             "a is still at 1"
         );
     }
@@ -102,27 +120,34 @@ mod tests {
     #[test]
     fn a_step_that_is_too_large_is_refused_and_raises_nothing() {
         let mut watcher = Watcher::new();
-        let bounded = |token| Ask {
+        let bounded = |token| FenceClaim {
             max_step: Some(5),
             ..ask("a", token)
         };
-        assert_eq!(watcher.see(&[bounded(100)]), Ok(Decision::Raised), "the first");
+        assert_eq!(
+            watcher.observe(&[bounded(100)]),
+            Ok(RequestDecision::Raised),
+            "the first"
+        );
         let (index, highest) = (0, Token(100));
-        let refused = Err(Refused::StepTooLarge { index, highest });
-        assert_eq!(watcher.see(&[bounded(106), ask("b", 1)]), refused);
-        assert_eq!(watcher.see(&[bounded(105)]), Ok(Decision::Raised));
+        let refused = Err(AdmissionError::StepTooLarge { index, highest });
+        assert_eq!(watcher.observe(&[bounded(106), ask("b", 1)]), refused);
+        assert_eq!(watcher.observe(&[bounded(105)]), Ok(RequestDecision::Raised));
         assert_eq!(watcher.marks.len(), 1, "b was not noted");
     }
 
     #[test]
     fn a_write_without_a_token_passes_until_its_resource_is_fenced() {
         let mut watcher = Watcher::new();
-        let without = Ask {
+        let without = FenceClaim {
             claim: Claim::Without { until_fenced: true },
             ..ask("a", 0)
         };
-        assert_eq!(watcher.see(&[without]), Ok(Decision::Passed));
-        assert_eq!(watcher.see(&[ask("a", 1)]), Ok(Decision::Raised));
-        assert_eq!(watcher.see(&[without]), Err(Refused::Missing { index: 0 }));
+        assert_eq!(watcher.observe(&[without]), Ok(RequestDecision::Passed));
+        assert_eq!(watcher.observe(&[ask("a", 1)]), Ok(RequestDecision::Raised));
+        assert_eq!(
+            watcher.observe(&[without]),
+            Err(AdmissionError::Missing { index: 0 })
+        );
     }
 }

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use super::active::{PendingReset, ResetEnd, WaiterKind};
-use super::fences::{Fences, is_away};
+use super::fences::{FenceSet, is_unjoined};
 use super::joining::MarkFetch;
-use super::{Ask, Fence, Keeper, Refused, WaitLimit, active};
+use super::{AdmissionError, Fence, FenceClaim, Keeper, WaitLimit, active};
 use crate::base::{Clock, Token, TokenFormat};
-use crate::decide::fence::{Claim, Step};
+use crate::decide::fence::{Claim, FenceStep};
 use crate::decide::resource::{CachedMark, ResourceEvent};
-use crate::marks::ledger::{Audit, AuditEntry, Floor, Ledger, Mark, RaisedBy, StoreError};
-use crate::observe::events::Actor;
+use crate::marks::ledger::{AuditEntry, Floor, Ledger, LedgerError, Mark, RaisedBy, ResetAudit};
+use crate::observe::events::RaiseSource;
 
 /// How many marks a search reads at a time. Raises go on between two batches.
 const SEARCH_BATCH: usize = 1000;
@@ -46,7 +46,7 @@ pub struct FenceView {
 
 /// Some fences in the order of their names' bytes.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Page {
+pub struct FencePage {
     /// The fences.
     pub fences: Vec<FenceView>,
     /// The argument `after` for the next page; `None` if this is the last page.
@@ -55,7 +55,7 @@ pub struct Page {
 
 /// An operator's order to set a mark, also down.
 #[derive(Clone, Debug)]
-pub struct Reset {
+pub struct ResetRequest {
     /// The resource's name.
     pub resource: String,
     /// The new mark.
@@ -70,7 +70,7 @@ pub struct Reset {
     pub by: String,
 }
 
-/// How a [`Reset`] has ended.
+/// How a [`ResetRequest`] has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ResetOutcome {
     /// With the highest token seen before.
@@ -99,7 +99,7 @@ pub enum OperatorError {
     NotOwner,
     /// The store can't be read.
     #[error(transparent)]
-    Store(#[from] StoreError),
+    Store(#[from] LedgerError),
 }
 
 impl Keeper {
@@ -113,10 +113,10 @@ impl Keeper {
     ///
     /// # Errors
     /// The ledger can't be read.
-    pub fn list(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<Page, StoreError> {
+    pub fn list(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<FencePage, LedgerError> {
         // Only the table knows fences that are not durable yet. It is read before the ledger: a raise that
         // becomes durable in between is then in both, and not in neither.
-        let names = self.fences.slow_names(prefix, after, limit + 1);
+        let names = self.fences.unmarked_names(prefix, after, limit + 1);
         let marks = self.ledger.scan(prefix, after, limit + 1)?;
         // The first `limit + 1` of both together are also among the first `limit + 1` of each.
         let mut found: BTreeMap<String, Option<Mark>> =
@@ -130,7 +130,7 @@ impl Keeper {
         let views = page.into_iter().map(|(name, mark)| self.present_view(name, mark));
         let mut fences = views.collect::<Result<Vec<_>, _>>()?;
         fences.retain(|view| view.highest.is_some() || view.in_flight + view.in_doubt + view.waiting > 0);
-        Ok(Page { fences, next })
+        Ok(FencePage { fences, next })
     }
 
     /// Up to `limit` fences with a durable mark whose names contain `text`, in upper or lower case. It reads
@@ -138,25 +138,25 @@ impl Keeper {
     ///
     /// # Errors
     /// The ledger can't be read.
-    pub fn search(&self, text: &str, after: Option<String>, limit: usize) -> Result<Page, StoreError> {
+    pub fn search(&self, text: &str, after: Option<String>, limit: usize) -> Result<FencePage, LedgerError> {
         let text = text.to_lowercase();
         let (mut fences, mut next) = (Vec::new(), after);
         for _ in 0..SEARCH_BATCHES_MAX {
             let marks = self.ledger.scan("", next.as_deref(), SEARCH_BATCH)?;
             if marks.is_empty() {
-                return Ok(Page { fences, next: None });
+                return Ok(FencePage { fences, next: None });
             }
             for (name, mark) in marks {
                 if name.to_lowercase().contains(&text) {
                     if fences.len() == limit {
-                        return Ok(Page { fences, next });
+                        return Ok(FencePage { fences, next });
                     }
                     fences.push(self.present_view(name.clone(), Some(mark))?);
                 }
                 next = Some(name);
             }
         }
-        Ok(Page { fences, next })
+        Ok(FencePage { fences, next })
     }
 
     /// Up to `limit` fences at which a raise or a reset is under way. It doesn't read the ledger, so it also
@@ -165,7 +165,7 @@ impl Keeper {
     pub fn waiting(&self, limit: usize) -> Vec<FenceView> {
         let mut names = BTreeSet::new();
         self.fences.table.each_active(|_, active| {
-            if active.core().step() != Step::Open && names.len() < limit {
+            if active.core().step() != FenceStep::Open && names.len() < limit {
                 names.extend(active.name.clone());
             }
         });
@@ -180,7 +180,7 @@ impl Keeper {
     ///
     /// # Errors
     /// The ledger can't be read.
-    pub fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
+    pub fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, LedgerError> {
         self.ledger.audit_trail(limit)
     }
 
@@ -188,7 +188,7 @@ impl Keeper {
     ///
     /// # Errors
     /// The ledger can't be read.
-    pub fn show(&self, resource: &str) -> Result<Option<FenceView>, StoreError> {
+    pub fn show(&self, resource: &str) -> Result<Option<FenceView>, LedgerError> {
         let mark = self.mark_of(resource)?;
         if mark.is_none() && self.fences.get(resource).is_none() {
             return Ok(None);
@@ -197,7 +197,7 @@ impl Keeper {
     }
 
     /// Who has raised a resource to its durable `mark`. It blocks the thread while it reads the ledger.
-    pub(crate) fn raised_by(&self, resource: &str, mark: Token) -> Result<RaisedBy, StoreError> {
+    pub(crate) fn raised_by(&self, resource: &str, mark: Token) -> Result<RaisedBy, LedgerError> {
         match self.ledger.footprint().raises {
             Some(records) => Ok(records.read(resource)?.filter(|record| record.token == mark)),
             None => Ok(self.raises.record_for(self.fences.key(resource), mark)),
@@ -215,24 +215,24 @@ impl Keeper {
         format: TokenFormat,
     ) -> Result<(), OperatorError> {
         let wait_limit = WaitLimit::new(1);
-        let asks = [Ask {
+        let claims = [FenceClaim {
             name: resource,
             claim: Claim::Token(token),
             format,
             max_step: None, // an operator may raise by any step
         }];
-        let mut admission = self.admit(&asks, &wait_limit, false, Actor::Operator);
+        let mut admission = self.admit(&claims, &wait_limit, false, RaiseSource::Operator);
         match poll_fn(|cx| admission.poll(cx)).await {
             Ok(_flight) => Ok(()),
-            Err(Refused::Stale { highest, .. }) => Err(OperatorError::Stale { highest }),
-            Err(Refused::Unstored) => Err(OperatorError::Unstored),
-            Err(Refused::NotOwner) => Err(OperatorError::NotOwner),
+            Err(AdmissionError::Stale { highest, .. }) => Err(OperatorError::Stale { highest }),
+            Err(AdmissionError::Unstored) => Err(OperatorError::Unstored),
+            Err(AdmissionError::NotOwner) => Err(OperatorError::NotOwner),
             Err(
-                Refused::Missing { .. }
-                | Refused::StepTooLarge { .. }
-                | Refused::Unknown { .. }
-                | Refused::Unconfirmed { .. }
-                | Refused::Overloaded,
+                AdmissionError::Missing { .. }
+                | AdmissionError::StepTooLarge { .. }
+                | AdmissionError::Unknown { .. }
+                | AdmissionError::Unconfirmed { .. }
+                | AdmissionError::Overloaded,
             ) => {
                 unreachable!(
                     "an operator presents a token, may leap, needs no confirmation, and has a place to wait"
@@ -247,8 +247,8 @@ impl Keeper {
     ///
     /// # Errors
     /// [`OperatorError::ResetUnderWay`], also if another gate has changed the mark first, and [`OperatorError::NotOwner`].
-    pub async fn reset(self: &Arc<Self>, order: Reset) -> Result<Option<Token>, OperatorError> {
-        match self.reset_from(order, None).await? {
+    pub async fn reset(self: &Arc<Self>, request: ResetRequest) -> Result<Option<Token>, OperatorError> {
+        match self.reset_from(request, None).await? {
             ResetOutcome::Done(before) => Ok(before),
             ResetOutcome::MarkChanged => Err(OperatorError::ResetUnderWay),
         }
@@ -257,19 +257,22 @@ impl Keeper {
     /// The same, but it changes nothing if the highest token is no longer `expected`.
     pub(crate) async fn reset_from(
         self: &Arc<Self>,
-        order: Reset,
+        request: ResetRequest,
         expected: Option<Token>,
     ) -> Result<ResetOutcome, OperatorError> {
         if !self.is_owner() {
             return Err(OperatorError::NotOwner);
         }
-        let mut place = self.ownership.enter(self.ownership.lapses());
-        let fence = self.fences.table.get_or_bare(self.fences.key(&order.resource));
+        let mut expiry = self.ownership.waiter_since(self.ownership.expiries());
+        let fence = self
+            .fences
+            .table
+            .get_or_insert(self.fences.key(&request.resource));
         let (done, durable) = oneshot::channel();
         let (before, deferred) = loop {
-            self.fetch_mark(&fence, &order.resource, order.format).await?;
+            self.fetch_mark(&fence, &request.resource, request.format).await?;
             let mut slot = fence.active();
-            let active = active::open(&mut slot, &fence);
+            let active = active::get_or_create(&mut slot, &fence);
             if self.fences.is_unknown(&fence, active) {
                 continue;
             }
@@ -278,28 +281,28 @@ impl Keeper {
             }
             let before = active.core().highest();
             if expected.is_some() && before != expected {
-                active::rest(&mut slot);
+                active::drop_if_idle(&mut slot);
                 return Ok(ResetOutcome::MarkChanged);
             }
-            active.set_name(&order.resource);
-            let from = before.map_or_else(String::new, |t| order.was.show(t).to_string());
-            let audit = Audit {
+            active.set_name(&request.resource);
+            let from = before.map_or_else(String::new, |t| request.was.show(t).to_string());
+            let audit = ResetAudit {
                 from,
-                reason: order.reason,
-                by: order.by,
+                reason: request.reason,
+                by: request.by,
             };
             active.reset = Some(PendingReset { audit, done });
             let event = ResourceEvent::Reset {
-                token: order.token,
-                format: order.format,
+                token: request.token,
+                format: request.format,
             };
             break (before, self.handle(&fence, active, event));
         };
-        self.issuers.note_raise(&order.resource);
+        self.issuers.record_raise(&request.resource);
         self.carry_out(&fence, deferred);
         let end = tokio::select! {
             done = durable => done.map_err(|_closed| OperatorError::Unstored)?,
-            () = poll_fn(|cx| place.poll_lapsed(cx)) => return Err(OperatorError::NotOwner),
+            () = poll_fn(|cx| expiry.poll_expired(cx)) => return Err(OperatorError::NotOwner),
         };
         if end == ResetEnd::Dropped {
             return Ok(ResetOutcome::MarkChanged);
@@ -317,7 +320,7 @@ impl Keeper {
         token: Token,
         reason: String,
         by: String,
-    ) -> Result<Token, StoreError> {
+    ) -> Result<Token, LedgerError> {
         let before = self.floor_writer.reset(&self.fences, floor, token, reason, by)?;
         if self.fences.is_one_of_several {
             std::thread::sleep(CachedMark::TTL);
@@ -336,13 +339,13 @@ impl Keeper {
         poll_fn(|cx| fetch.poll(cx))
             .await
             .map_err(|refused| match refused {
-                Refused::NotOwner => OperatorError::NotOwner,
-                _ => StoreError::Away("the mark can't be read; nothing was changed".to_owned()).into(),
+                AdmissionError::NotOwner => OperatorError::NotOwner,
+                _ => LedgerError::Away("the mark can't be read; nothing was changed".to_owned()).into(),
             })
     }
 
     /// The durable mark of a resource.
-    fn mark_of(&self, resource: &str) -> Result<Option<Mark>, StoreError> {
+    fn mark_of(&self, resource: &str) -> Result<Option<Mark>, LedgerError> {
         let page = self.ledger.scan(resource, None, 1)?;
         Ok(page
             .into_iter()
@@ -352,7 +355,7 @@ impl Keeper {
 
     /// The view for a mark that was read a moment ago. A change that was saved since may have left only its token in
     /// the table, so the ledger is read again then.
-    fn present_view(&self, resource: String, mark: Option<Mark>) -> Result<FenceView, StoreError> {
+    fn present_view(&self, resource: String, mark: Option<Mark>) -> Result<FenceView, LedgerError> {
         let view = self.fences.view(resource, mark, self.clock);
         let read = mark.map(|mark| mark.token);
         // After the view, because a change that is missing there has ended before it.
@@ -364,11 +367,16 @@ impl Keeper {
     }
 }
 
-impl Fences {
+impl FenceSet {
     /// The first `limit` names of fences that may not be in the ledger yet.
-    fn slow_names(&self, prefix: &str, after: Option<&str>, limit: usize) -> BTreeSet<Arc<str>> {
+    fn unmarked_names(&self, prefix: &str, after: Option<&str>, limit: usize) -> BTreeSet<Arc<str>> {
         let mut names = BTreeSet::new();
-        for fence in self.table.bare_keys().into_iter().filter_map(|key| self.at(key)) {
+        for fence in self
+            .table
+            .unmarked_keys()
+            .into_iter()
+            .filter_map(|key| self.at(key))
+        {
             let name = fence.active().as_ref().and_then(|active| active.name.clone());
             if let Some(name) = name
                 && name.starts_with(prefix)
@@ -387,7 +395,7 @@ impl Fences {
     fn has_changed(&self, resource: &str, read: Option<Token>) -> bool {
         self.get(resource).is_some_and(|fence| {
             let slot = fence.active();
-            match self.is_one_of_several && is_away(&fence, slot.as_deref()) {
+            match self.is_one_of_several && is_unjoined(&fence, slot.as_deref()) {
                 true => fence.door.mark() > read,
                 false => fence.door.mark() != read,
             }

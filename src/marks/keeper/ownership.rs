@@ -7,45 +7,45 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 
-use crate::base::per_thread::{Apart, PerThread};
+use crate::base::per_thread::{CachePadded, PerThread};
 use crate::marks::ledger::Ledger;
 
 /// Whether this instance owns the fences, how often that has lapsed, and the wakers.
 pub(crate) struct Ownership {
     /// `None` if ownership can't lapse. Then it is never checked.
     leased_from: Option<Arc<dyn Ledger>>,
-    lapses: Arc<AtomicU64>,
-    parts: PerThread<Arc<Apart<Part>>>,
+    expiries: Arc<AtomicU64>,
+    shards: PerThread<Arc<CachePadded<WakerShard>>>,
 }
 
 /// The wakers of one thread.
 #[derive(Debug)]
-struct Part {
-    lapses: Arc<AtomicU64>,
+struct WakerShard {
+    expiries: Arc<AtomicU64>,
     wakers: Mutex<Vec<Option<Waker>>>,
 }
 
 /// A place in the list of wakers. Dropping it frees the place.
 #[derive(Debug)]
-pub struct LapseWaiter {
+pub struct ExpiryWaiter {
     epoch: u64,
-    part: Arc<Apart<Part>>,
+    shard: Arc<CachePadded<WakerShard>>,
     index: Option<usize>,
 }
 
 impl Ownership {
     pub(super) fn new(ledger: &Arc<dyn Ledger>) -> Ownership {
-        let lapses = Arc::default();
-        let parts = PerThread::new(|| {
-            Arc::new(Apart(Part {
-                lapses: Arc::clone(&lapses),
+        let expiries = Arc::default();
+        let shards = PerThread::new(|| {
+            Arc::new(CachePadded(WakerShard {
+                expiries: Arc::clone(&expiries),
                 wakers: Mutex::default(),
             }))
         });
         Ownership {
             leased_from: ledger.is_leased().then(|| Arc::clone(ledger)),
-            lapses,
-            parts,
+            expiries,
+            shards,
         }
     }
 
@@ -61,24 +61,24 @@ impl Ownership {
 
     /// How often ownership has lapsed so far; 0 if it can't. A lapse ends everything that began before it.
     #[inline]
-    pub(super) fn lapses(&self) -> u64 {
+    pub(super) fn expiries(&self) -> u64 {
         match self.is_leased() {
             // Pairs with `wake_all`, so that a thread that sees the new number also sees what was done before it.
-            true => self.lapses.load(Ordering::Acquire),
+            true => self.expiries.load(Ordering::Acquire),
             false => 0,
         }
     }
 
     /// A waiter that is ready when ownership lapses. `None` if that can't happen.
-    pub(crate) fn lapse_waiter(&self) -> Option<LapseWaiter> {
-        self.is_leased().then(|| self.enter(self.lapses()))
+    pub(crate) fn expiry_waiter(&self) -> Option<ExpiryWaiter> {
+        self.is_leased().then(|| self.waiter_since(self.expiries()))
     }
 
     /// A place for a request that began when there had been `epoch` lapses.
-    pub(super) fn enter(&self, epoch: u64) -> LapseWaiter {
-        LapseWaiter {
+    pub(super) fn waiter_since(&self, epoch: u64) -> ExpiryWaiter {
+        ExpiryWaiter {
             epoch,
-            part: Arc::clone(self.parts.mine()),
+            shard: Arc::clone(self.shards.mine()),
             index: None,
         }
     }
@@ -86,31 +86,31 @@ impl Ownership {
     /// Counts a lapse, and wakes all requests.
     pub(super) fn wake_all(&self) {
         // Before the wakers are taken, so that a request that registers afterwards sees the lapse.
-        self.lapses.fetch_add(1, Ordering::AcqRel);
-        for part in self.parts.iter() {
+        self.expiries.fetch_add(1, Ordering::AcqRel);
+        for shard in self.shards.iter() {
             // A place stays taken until its waiter is dropped, which would otherwise free another waiter's place.
-            let wakers: Vec<Waker> = part.0.wakers.lock().iter().flatten().cloned().collect();
+            let wakers: Vec<Waker> = shard.0.wakers.lock().iter().flatten().cloned().collect();
             wakers.into_iter().for_each(Waker::wake);
         }
     }
 }
 
-impl LapseWaiter {
+impl ExpiryWaiter {
     /// Ready once ownership has lapsed since the request began.
-    pub fn poll_lapsed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let mut part = self.part.0.wakers.lock();
+    pub fn poll_expired(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut shard = self.shard.0.wakers.lock();
         // Under the lock under which a lapse takes the wakers, so that no lapse is missed.
-        if self.part.0.lapses.load(Ordering::Acquire) != self.epoch {
+        if self.shard.0.expiries.load(Ordering::Acquire) != self.epoch {
             return Poll::Ready(());
         }
         let index = *self.index.get_or_insert_with(|| {
-            let free = part.iter().position(Option::is_none);
+            let free = shard.iter().position(Option::is_none);
             free.unwrap_or_else(|| {
-                part.push(None);
-                part.len() - 1
+                shard.push(None);
+                shard.len() - 1
             })
         });
-        match &mut part[index] {
+        match &mut shard[index] {
             Some(waker) => waker.clone_from(cx.waker()),
             empty => *empty = Some(cx.waker().clone()),
         }
@@ -118,10 +118,10 @@ impl LapseWaiter {
     }
 }
 
-impl Drop for LapseWaiter {
+impl Drop for ExpiryWaiter {
     fn drop(&mut self) {
         if let Some(index) = self.index {
-            self.part.0.wakers.lock()[index] = None;
+            self.shard.0.wakers.lock()[index] = None;
         }
     }
 }
@@ -142,18 +142,18 @@ mod tests {
     }
 
     #[test]
-    fn a_waiter_of_an_earlier_lapse_does_not_free_the_place_of_a_later_one() {
+    fn a_waiter_of_an_earlier_expiry_does_not_free_the_slot_of_a_later_one() {
         let ownership = Ownership::new(&(Arc::new(MemoryLedger::new()) as Arc<dyn Ledger>));
-        let (mut earlier, mut later) = (ownership.enter(0), ownership.enter(1));
+        let (mut earlier, mut later) = (ownership.waiter_since(0), ownership.waiter_since(1));
         assert!(
             earlier
-                .poll_lapsed(&mut Context::from_waker(Waker::noop()))
+                .poll_expired(&mut Context::from_waker(Waker::noop()))
                 .is_pending()
         );
         ownership.wake_all();
         let wakes = Arc::new(Wakes(AtomicU64::new(0)));
         let waker = Waker::from(Arc::clone(&wakes));
-        assert!(later.poll_lapsed(&mut Context::from_waker(&waker)).is_pending());
+        assert!(later.poll_expired(&mut Context::from_waker(&waker)).is_pending());
         drop(earlier);
         ownership.wake_all();
         assert_eq!(wakes.0.load(Ordering::Relaxed), 1);

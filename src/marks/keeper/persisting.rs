@@ -6,33 +6,35 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::Keeper;
 use super::active;
 use crate::base::clock::wall_ms;
-use crate::decide::crew::{Level, OwnChange};
-use crate::decide::fence::{Key, Persist, Step};
-use crate::decide::resource::{ChangeReply, LedgerAnswer, ResourceEvent};
-use crate::marks::ledger::{Audit, Change, CrewReply, Mark, Presence, RaisedBy, StoreError};
+use crate::decide::fence::{FenceStep, PersistRequest, ResourceKey};
+use crate::decide::membership::{MarkLevel, RequestedChange};
+use crate::decide::resource::{ChangeReply, LedgerResponse, ResourceEvent};
+use crate::marks::ledger::{
+    JoinResponse, LedgerError, Mark, MarkChange, RaisedBy, ResetAudit, UsageTracking,
+};
 
 impl Keeper {
-    pub(super) fn announce(&self, name: &Arc<str>, level: Level, raised_by: RaisedBy) {
-        if let Presence::Shared(crew) = self.ledger.footprint().presence {
-            crew.announce(Arc::clone(name), level, raised_by);
+    pub(super) fn announce(&self, name: &Arc<str>, level: MarkLevel, raised_by: RaisedBy) {
+        if let UsageTracking::Shared(group) = self.ledger.footprint().usage_tracking {
+            group.announce(Arc::clone(name), level, raised_by);
         }
     }
 
     /// Asks the ledger to end a change. `audit` belongs to a reset. The caller holds no lock.
     pub(super) fn persist(
         self: &Arc<Self>,
-        key: Key,
+        key: ResourceKey,
         name: Arc<str>,
-        own: Option<OwnChange>,
-        audit: Option<Audit>,
+        own: Option<RequestedChange>,
+        audit: Option<ResetAudit>,
         raised_by: RaisedBy,
     ) {
         let keeper = Arc::clone(self);
-        self.fences.let_deletions_pass();
-        if let Presence::Shared(crew) = self.ledger.footprint().presence {
-            let on_reply = move |reply: Result<CrewReply, _>| keeper.durable(key, reply.map(Some));
+        self.fences.wait_for_deletions();
+        if let UsageTracking::Shared(group) = self.ledger.footprint().usage_tracking {
+            let on_reply = move |reply: Result<JoinResponse, _>| keeper.durable(key, reply.map(Some));
             self.doubts.share_sessions_of(key);
-            return crew.conclude(name, own, audit, raised_by, Box::new(on_reply));
+            return group.conclude(name, own, audit, raised_by, Box::new(on_reply));
         }
         let own = own.expect("only a shared ledger tells of other gates' changes");
         let done = Box::new(move |result: Result<(), _>| keeper.durable(key, result.map(|()| None)));
@@ -44,7 +46,7 @@ impl Keeper {
     }
 
     /// Only a shared ledger has a reply.
-    fn durable(self: &Arc<Self>, key: Key, result: Result<Option<CrewReply>, StoreError>) {
+    fn durable(self: &Arc<Self>, key: ResourceKey, result: Result<Option<JoinResponse>, LedgerError>) {
         let fence = &self.fences.at(key).expect("a shut fence stays in the table");
         let mut slot = fence.active();
         let active = slot
@@ -53,40 +55,43 @@ impl Keeper {
         let name = active.name.clone().expect("a fence that commits has its name");
         let format = active.machine.format();
         let core = active.machine.core();
-        let is_reset = matches!(core.step(), Step::Committing(Persist { reset: true, .. }));
+        let is_reset = matches!(
+            core.step(),
+            FenceStep::Committing(PersistRequest { reset: true, .. })
+        );
         let is_new_to_sweeper = core.mark().is_none() || is_reset;
-        let was_away = fence.door.is_away();
+        let was_unjoined = fence.door.is_unjoined();
         let was_unstored = std::mem::replace(&mut active.unstored, result.is_err());
-        let deferred = self.handle(fence, active, ResourceEvent::Durable(answer_of(&result)));
+        let deferred = self.handle(fence, active, ResourceEvent::Durable(response_of(&result)));
         if let Ok(Some(reply)) = &result {
-            self.note_raiser(key, active, reply.raised_by.as_deref());
+            self.record_raiser(key, active, reply.raised_by.as_deref());
         }
-        active::rest(&mut slot);
+        active::drop_if_idle(&mut slot);
         drop(slot);
-        if result.is_ok() && was_away {
+        if result.is_ok() && was_unjoined {
             self.in_use.add(key, &name);
         }
         if result.is_ok() && is_new_to_sweeper {
-            self.sweeper.note(&name, format);
+            self.sweeper.record(&name, format);
         }
-        self.unstored.note(&name, was_unstored, result.err());
+        self.unstored.record(&name, was_unstored, result.err());
         self.carry_out(fence, deferred);
     }
 }
 
-fn answer_of(result: &Result<Option<CrewReply>, StoreError>) -> LedgerAnswer<ChangeReply> {
+fn response_of(result: &Result<Option<JoinResponse>, LedgerError>) -> LedgerResponse<ChangeReply> {
     match result {
-        Ok(None) => LedgerAnswer::Done,
-        Ok(Some(reply)) => LedgerAnswer::Shared(ChangeReply {
-            standing: reply.standing,
+        Ok(None) => LedgerResponse::Done,
+        Ok(Some(reply)) => LedgerResponse::Shared(ChangeReply {
+            join_result: reply.join_result,
             has_dropped_reset: reply.has_dropped_reset,
         }),
-        Err(_) => LedgerAnswer::Failed,
+        Err(_) => LedgerResponse::Failed,
     }
 }
 
 /// A change for the ledger of a single gate.
-fn change(name: Arc<str>, own: OwnChange, audit: Option<Audit>) -> Change {
+fn change(name: Arc<str>, own: RequestedChange, audit: Option<ResetAudit>) -> MarkChange {
     let level = own.level();
     let mark = Mark {
         token: level.token,
@@ -94,8 +99,8 @@ fn change(name: Arc<str>, own: OwnChange, audit: Option<Audit>) -> Change {
         raised_at_ms: wall_ms(),
     };
     match audit {
-        Some(audit) => Change::Reset { name, mark, audit },
-        None => Change::Raise { name, mark },
+        Some(audit) => MarkChange::Reset { name, mark, audit },
+        None => MarkChange::Raise { name, mark },
     }
 }
 
@@ -108,12 +113,12 @@ impl UnstoredRaises {
         self.0.load(Ordering::Acquire) > 0
     }
 
-    fn note(&self, name: &str, was_unstored: bool, error: Option<StoreError>) {
+    fn record(&self, name: &str, was_unstored: bool, error: Option<LedgerError>) {
         match (was_unstored, error) {
             (false, Some(error)) => {
                 // Only for the first of several raises that fail together.
                 // The end of a tenure has its own line in the log.
-                if self.0.fetch_add(1, Ordering::AcqRel) == 0 && !matches!(error, StoreError::NotOwner) {
+                if self.0.fetch_add(1, Ordering::AcqRel) == 0 && !matches!(error, LedgerError::NotOwner) {
                     tracing::error!(resource = name, %error, "a mark could not be made durable: raises get 503 until the gate can save it");
                 }
             }

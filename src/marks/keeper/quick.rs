@@ -4,7 +4,7 @@ use std::slice;
 use std::sync::Arc;
 
 use super::Keeper;
-use super::ask::{Ask, Refused};
+use super::claim::{AdmissionError, FenceClaim};
 use super::fence_ref::FenceRefs;
 use super::flight::Flight;
 use crate::decide::fence::Claim;
@@ -13,14 +13,17 @@ impl Keeper {
     /// The fast path, which nearly every request takes: all its tokens are open. It takes no lock and never
     /// waits. `None` means that the request needs [`Keeper::admit`].
     #[must_use]
-    pub fn quick<'k>(self: &'k Arc<Self>, asks: &[Ask<'_>], write: bool) -> Option<Flight<'k>> {
-        if !self.is_owner() || self.renames.holds_any(asks) {
+    pub fn quick<'k>(self: &'k Arc<Self>, claims: &[FenceClaim<'_>], write: bool) -> Option<Flight<'k>> {
+        if !self.is_owner() || self.renames.blocks_any(claims) {
             return None;
         }
         if !write {
-            return self.quick_read(asks);
+            return self.quick_read(claims);
         }
-        let fence_refs: Option<FenceRefs> = asks.iter().map(|ask| self.fences.open_ref(ask)).collect();
+        let fence_refs: Option<FenceRefs> = claims
+            .iter()
+            .map(|fence_claim| self.fences.open_ref(fence_claim))
+            .collect();
         Some(Flight::new(self, fence_refs?, write))
     }
 
@@ -29,12 +32,13 @@ impl Keeper {
     #[must_use]
     pub fn quick_one<'k>(
         self: &'k Arc<Self>,
-        ask: &Ask<'_>,
+        fence_claim: &FenceClaim<'_>,
         write: bool,
         before: Option<&Flight<'k>>,
     ) -> Option<Flight<'k>> {
         let mut flight = Flight::unfenced();
-        self.quick_into(&mut flight, ask, write, before).then_some(flight)
+        self.quick_into(&mut flight, fence_claim, write, before)
+            .then_some(flight)
     }
 
     /// The same for an unfenced flight that is in its final place, because moving a new flight stalls the processor
@@ -44,49 +48,56 @@ impl Keeper {
     pub(crate) fn quick_into<'k>(
         self: &'k Arc<Self>,
         flight: &mut Flight<'k>,
-        ask: &Ask<'_>,
+        fence_claim: &FenceClaim<'_>,
         write: bool,
         before: Option<&Flight<'k>>,
     ) -> bool {
         self.is_owner()
-            && !self.renames.holds_any(slice::from_ref(ask))
-            && flight.bind(self, ask, write, before)
+            && !self.renames.blocks_any(slice::from_ref(fence_claim))
+            && flight.bind(self, fence_claim, write, before)
     }
 
     /// A read leaves no trace in the fences.
-    fn quick_read<'k>(self: &'k Arc<Self>, asks: &[Ask<'_>]) -> Option<Flight<'k>> {
-        let is_open = |ask: &Ask<'_>| self.fences.open_ref(ask).is_some();
-        match asks {
+    fn quick_read<'k>(self: &'k Arc<Self>, claims: &[FenceClaim<'_>]) -> Option<Flight<'k>> {
+        let is_open = |fence_claim: &FenceClaim<'_>| self.fences.open_ref(fence_claim).is_some();
+        match claims {
             [] => Some(Flight::unfenced()),
-            _ => asks.iter().all(is_open).then(|| Flight::read(self)),
+            _ => claims.iter().all(is_open).then(|| Flight::read(self)),
         }
     }
 
     /// Why a request would be refused at this moment. Nothing is raised, and the call doesn't wait.
     /// A stale token counts as a refusal at its fence. One of several active gates sees only what it has joined.
     #[must_use]
-    pub fn look(&self, asks: &[Ask<'_>]) -> Option<Refused> {
+    pub fn check_claims(&self, claims: &[FenceClaim<'_>]) -> Option<AdmissionError> {
         if !self.is_owner() {
-            return Some(Refused::NotOwner);
+            return Some(AdmissionError::NotOwner);
         }
-        asks.iter()
+        claims
+            .iter()
             .enumerate()
-            .find_map(|(index, ask)| self.fences.look(ask, index))
+            .find_map(|(index, fence_claim)| self.fences.check_claim(fence_claim, index))
     }
 
     /// Whether a request with these asks would start a raise or a join at this moment. This changes and counts nothing. It is
     /// false if a lock service has to be asked first, because only a request that waits gets the answer.
-    pub(crate) fn would_raise(&self, asks: &[Ask<'_>]) -> bool {
-        let is_higher = |ask: &Ask<'_>| matches!(ask.claim, Claim::Token(token) if Some(token) > self.fences.highest_seen(ask.name));
-        let raises = asks
+    pub(crate) fn would_raise(&self, claims: &[FenceClaim<'_>]) -> bool {
+        let is_higher = |fence_claim: &FenceClaim<'_>| matches!(fence_claim.claim, Claim::Token(token) if Some(token) > self.fences.highest_seen(fence_claim.name));
+        let raises = claims
             .iter()
-            .any(|ask| is_higher(ask) || self.fences.is_away(ask.name))
-            && asks.iter().all(|ask| self.fences.refusal_now(ask).is_none());
-        let must_ask = || {
+            .any(|fence_claim| is_higher(fence_claim) || self.fences.is_unjoined(fence_claim.name))
+            && claims
+                .iter()
+                .all(|fence_claim| self.fences.refusal_now(fence_claim).is_none());
+        let must_confirm = || {
             let issuers = self.issuers.get();
-            issuers.is_some_and(|issuers| asks.iter().any(|ask| issuers.must_confirm(ask.name)))
+            issuers.is_some_and(|issuers| {
+                claims
+                    .iter()
+                    .any(|fence_claim| issuers.must_confirm(fence_claim.name))
+            })
         };
-        raises && !must_ask()
+        raises && !must_confirm()
     }
 
     /// The raises that `start` starts share one commit, unless they have to wait for older writes.

@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::recent::Recent;
+use super::recent::RecentMap;
 use crate::base::clock::wall_ms;
 use crate::base::{Token, TokenFormat};
-use crate::decide::crew::Level;
-use crate::decide::fence::Key;
+use crate::decide::fence::ResourceKey;
+use crate::decide::membership::MarkLevel;
 use crate::decide::resource::FinishedRaise;
-use crate::marks::ledger::{Audit, LATEST_RAISES, Ledger, RaiseRecord, RaiseRecords, RaisedBy};
-use crate::observe::events::{Actor, Happening, LastRaise, Raise, Text};
-use crate::observe::recent::Cause;
-use crate::observe::statement::{Raiser, Remarks, Statement, Statements};
+use crate::marks::ledger::{LATEST_RAISES, Ledger, RaiseRecord, RaiseRecorder, RaisedBy, ResetAudit};
+use crate::observe::events::{BoundedText, GateEventKind, LastRaise, RaiseDetails, RaiseSource};
+use crate::observe::recent::HandOverCause;
+use crate::observe::statement::{ClientStatement, EventRemarks, RaiserInfo, StatementCache};
 use crate::observe::{Metrics, record};
 
 /// The number of resources whose latest raise is remembered.
@@ -26,7 +26,7 @@ const LAST_RAISES_MAX: usize = 2 * LATEST_RAISES;
 
 /// What a request does with one of its resources.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Access {
+pub(crate) enum ResourceAccess {
     Write,
     /// A read that names the lock which guards the resource. So it comes from the resource's holder.
     OwnRead,
@@ -34,29 +34,29 @@ pub(crate) enum Access {
     Read,
 }
 
-impl Access {
+impl ResourceAccess {
     #[inline]
-    pub(crate) fn of(write: bool, is_own_read: bool) -> Access {
+    pub(crate) fn of(write: bool, is_own_read: bool) -> ResourceAccess {
         match (write, is_own_read) {
-            (true, _) => Access::Write,
-            (false, true) => Access::OwnRead,
-            (false, false) => Access::Read,
+            (true, _) => ResourceAccess::Write,
+            (false, true) => ResourceAccess::OwnRead,
+            (false, false) => ResourceAccess::Read,
         }
     }
 }
 
 /// Where a token came from.
 #[derive(Clone, Debug)]
-pub(super) struct Source {
+pub(super) struct TokenOrigin {
     token: Token,
     format: TokenFormat,
     raise: LastRaise,
     /// See [`RaiseRecord::gate`].
     gate: Option<Arc<str>>,
-    pub raiser: Raiser,
+    pub raiser: RaiserInfo,
 }
 
-impl Source {
+impl TokenOrigin {
     /// What a ledger stores, if this is the origin of `token`.
     pub(super) fn record_for(&self, token: Token) -> RaisedBy {
         (self.token == token).then(|| {
@@ -78,9 +78,9 @@ impl Source {
 
 /// Tells a request that the offer of its join has become a raise. The join goes on without the request.
 #[derive(Clone, Debug, Default)]
-pub(super) struct OfferFlag(Arc<AtomicBool>);
+pub(super) struct ProposalFlag(Arc<AtomicBool>);
 
-impl OfferFlag {
+impl ProposalFlag {
     pub(super) fn set(&self) {
         self.0.store(true, Ordering::Release);
     }
@@ -92,9 +92,9 @@ impl OfferFlag {
 
 /// Reports raises and resets, and remembers a bounded number of raises.
 pub(super) struct RaiseLog {
-    latest: Mutex<Recent<Source>>,
+    latest: Mutex<RecentMap<TokenOrigin>>,
     /// What the clients of the latest raises have said about themselves.
-    statements: Statements,
+    statements: StatementCache,
     /// This gate's name, if it shares its marks.
     gate: Option<Arc<str>>,
     metrics: Arc<Metrics>,
@@ -103,16 +103,22 @@ pub(super) struct RaiseLog {
 impl RaiseLog {
     pub(super) fn new(ledger: &dyn Ledger, metrics: Arc<Metrics>) -> RaiseLog {
         RaiseLog {
-            latest: Mutex::new(Recent::new(LAST_RAISES_MAX)),
-            statements: Statements::default(),
-            gate: ledger.footprint().raises.map(RaiseRecords::gate),
+            latest: Mutex::new(RecentMap::new(LAST_RAISES_MAX)),
+            statements: StatementCache::default(),
+            gate: ledger.footprint().raises.map(RaiseRecorder::gate),
             metrics,
         }
     }
 
     /// The origin of a token that comes to this gate now.
-    pub(super) fn source(&self, token: Token, format: TokenFormat, by: Actor, raiser: Raiser) -> Source {
-        Source {
+    pub(super) fn origin(
+        &self,
+        token: Token,
+        format: TokenFormat,
+        by: RaiseSource,
+        raiser: RaiserInfo,
+    ) -> TokenOrigin {
+        TokenOrigin {
             token,
             format,
             raise: LastRaise { by, at_ms: wall_ms() },
@@ -122,60 +128,70 @@ impl RaiseLog {
     }
 
     /// What a raise remembers of its request.
-    pub(super) fn raiser(&self, statement: Option<&Arc<Statement>>, access: Access) -> Raiser {
+    pub(super) fn raiser(
+        &self,
+        statement: Option<&Arc<ClientStatement>>,
+        access: ResourceAccess,
+    ) -> RaiserInfo {
         let kept = statement.map(|statement| self.statements.keep(statement));
-        Raiser {
+        RaiserInfo {
             statement: kept.unwrap_or_default(),
-            read: access != Access::Write,
+            read: access != ResourceAccess::Write,
         }
     }
 
-    pub(super) fn remember(&self, key: Key, source: Source) {
-        self.latest.lock().put(key, source);
+    pub(super) fn remember(&self, key: ResourceKey, origin: TokenOrigin) {
+        self.latest.lock().put(key, origin);
     }
 
     /// Remembers what the ledger has stored. Only the gate of a raise knows whether a read has made it, so that gate
     /// keeps this knowledge.
-    pub(super) fn learn(&self, key: Key, record: &RaiseRecord) {
+    pub(super) fn learn(&self, key: ResourceKey, record: &RaiseRecord) {
         let known = self.latest.lock().get(key);
         let same = known.filter(|known| known.token == record.token && known.raise == record.raise);
-        let raiser = Raiser {
+        let raiser = RaiserInfo {
             read: same.is_some_and(|same| same.raiser.read),
-            ..self.raiser(record.statement.as_ref(), Access::Write)
+            ..self.raiser(record.statement.as_ref(), ResourceAccess::Write)
         };
-        let source = Source {
+        let origin = TokenOrigin {
             token: record.token,
             format: record.format,
             raise: record.raise,
             gate: record.gate.clone(),
             raiser,
         };
-        self.remember(key, source);
+        self.remember(key, origin);
     }
 
-    pub(super) fn forget(&self, key: Key) {
+    pub(super) fn forget(&self, key: ResourceKey) {
         self.latest.lock().remove(key);
     }
 
-    pub(super) fn last(&self, key: Key) -> Option<LastRaise> {
-        self.latest.lock().get(key).map(|source| source.raise)
+    pub(super) fn last(&self, key: ResourceKey) -> Option<LastRaise> {
+        self.latest.lock().get(key).map(|origin| origin.raise)
     }
 
     /// The origin of this token, if it is the latest that is remembered.
-    pub(super) fn record_for(&self, key: Key, token: Token) -> RaisedBy {
+    pub(super) fn record_for(&self, key: ResourceKey, token: Token) -> RaisedBy {
         self.latest.lock().get(key)?.record_for(token)
     }
 
     /// Reports a new holder whose token equals the mark that the watch has set. It needs no raise, but the
     /// log and the page have to know of it.
-    pub(super) fn tell_occupied(&self, name: &str, token: Token, format: TokenFormat, source: &Source) {
-        let raise = undrained(name, token, format, Some(token), source.raise.by);
-        self.metrics.raise_by(raise, &source.raiser);
+    pub(super) fn report_occupied(
+        &self,
+        name: &str,
+        token: Token,
+        format: TokenFormat,
+        origin: &TokenOrigin,
+    ) {
+        let raise = undrained(name, token, format, Some(token), origin.raise.by);
+        self.metrics.raise_by(raise, &origin.raiser);
     }
 
     /// Reports a raise that has become durable after its drain.
-    pub(super) fn tell_done(&self, name: &str, format: TokenFormat, done: &FinishedRaise<Source>) {
-        let raise = Raise {
+    pub(super) fn report_done(&self, name: &str, format: TokenFormat, done: &FinishedRaise<TokenOrigin>) {
+        let raise = RaiseDetails {
             resource: name,
             token: done.token,
             before: done.before,
@@ -188,32 +204,38 @@ impl RaiseLog {
     }
 
     /// Reports a raise that has needed no drain at this gate.
-    pub(super) fn tell_raise(&self, name: &str, level: Level, before: Option<Token>, source: &Source) {
-        let raise = undrained(name, level.token, level.format, before, source.raise.by);
+    pub(super) fn report_raise(
+        &self,
+        name: &str,
+        level: MarkLevel,
+        before: Option<Token>,
+        origin: &TokenOrigin,
+    ) {
+        let raise = undrained(name, level.token, level.format, before, origin.raise.by);
         self.metrics.drain_seconds.observe(Duration::ZERO);
-        self.metrics.raise_by(raise, &source.raiser);
+        self.metrics.raise_by(raise, &origin.raiser);
     }
 
     /// Reported here, and not where the operator's request is answered, since the operator may have gone. The
     /// log escapes the operator's words.
-    pub(super) fn tell_reset(&self, name: &str, token: Token, format: TokenFormat, audit: &Audit) {
-        let Audit { from, reason, by } = audit;
+    pub(super) fn report_reset(&self, name: &str, token: Token, format: TokenFormat, audit: &ResetAudit) {
+        let ResetAudit { from, reason, by } = audit;
         tracing::warn!(resource = name, from, to = %format.show(token), reason, peer = by, "{}", record::RESET);
-        let cause = Cause::Reset {
-            by: Text::of(by),
-            reason: Text::of(reason),
+        let cause = HandOverCause::Reset {
+            by: BoundedText::of(by),
+            reason: BoundedText::of(reason),
         };
         let (mark, before) = (
-            Text::of(format.show(token)),
-            (!from.is_empty()).then(|| Text::of(from)),
+            BoundedText::of(format.show(token)),
+            (!from.is_empty()).then(|| BoundedText::of(from)),
         );
-        self.metrics.recent.note_hand_over(name, mark, before, cause);
-        self.metrics.events.tell(|| Happening::Reset {
-            resource: Text::of(name),
-            token: Text::of(format.show(token)),
-            before: Text::of(from),
-            reason: Text::of(reason),
-            by: Text::of(by),
+        self.metrics.recent.record_hand_over(name, mark, before, cause);
+        self.metrics.events.publish(|| GateEventKind::Reset {
+            resource: BoundedText::of(name),
+            token: BoundedText::of(format.show(token)),
+            before: BoundedText::of(from),
+            reason: BoundedText::of(reason),
+            by: BoundedText::of(by),
         });
     }
 
@@ -222,19 +244,19 @@ impl RaiseLog {
     /// raise to that token counts.
     pub(super) fn explain_stale(
         &self,
-        key: Key,
+        key: ResourceKey,
         highest: Option<&str>,
         is_only_read: impl FnOnce() -> bool,
-        client: Option<Arc<Statement>>,
+        client: Option<Arc<ClientStatement>>,
         write: bool,
-    ) -> (Option<LastRaise>, Remarks) {
-        let source = self.latest.lock().get(key);
-        let source = source.filter(|source| highest.is_none_or(|highest| source.is_of(highest)));
-        let raise = source.as_ref().map(|source| source.raise);
-        let (raiser, raiser_gate) = source
-            .map(|source| (source.raiser, source.gate))
+    ) -> (Option<LastRaise>, EventRemarks) {
+        let origin = self.latest.lock().get(key);
+        let origin = origin.filter(|origin| highest.is_none_or(|highest| origin.is_of(highest)));
+        let raise = origin.as_ref().map(|origin| origin.raise);
+        let (raiser, raiser_gate) = origin
+            .map(|origin| (origin.raiser, origin.gate))
             .unwrap_or_default();
-        let mut remarks = Remarks {
+        let mut remarks = EventRemarks {
             client,
             raiser: raiser.statement.upgrade(),
             raiser_gate,
@@ -249,7 +271,7 @@ impl RaiseLog {
 }
 
 /// The operator may have gone, and was told that the reset goes on.
-pub(super) fn tell_dropped_reset(name: &str, token: Token, format: TokenFormat, audit: &Audit) {
+pub(super) fn report_dropped_reset(name: &str, token: Token, format: TokenFormat, audit: &ResetAudit) {
     tracing::warn!(
         resource = name,
         from = audit.from,
@@ -265,9 +287,9 @@ fn undrained(
     token: Token,
     format: TokenFormat,
     before: Option<Token>,
-    by: Actor,
-) -> Raise<'_> {
-    Raise {
+    by: RaiseSource,
+) -> RaiseDetails<'_> {
+    RaiseDetails {
         resource,
         token,
         before,

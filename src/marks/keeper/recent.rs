@@ -3,32 +3,32 @@
 
 use std::collections::HashMap;
 
-use crate::decide::fence::Key;
+use crate::decide::fence::ResourceKey;
 
 /// A map of at most `entries_max` entries. It always has at least the latest half of that number.
 #[derive(Debug)]
-pub(super) struct Recent<V> {
+pub(super) struct RecentMap<V> {
     /// The entries since `old` was last replaced.
-    young: HashMap<Key, V>,
-    old: HashMap<Key, V>,
+    young: HashMap<ResourceKey, V>,
+    old: HashMap<ResourceKey, V>,
     entries_max: usize,
 }
 
-impl<V: Clone> Recent<V> {
-    pub(super) fn new(entries_max: usize) -> Recent<V> {
-        Recent {
+impl<V: Clone> RecentMap<V> {
+    pub(super) fn new(entries_max: usize) -> RecentMap<V> {
+        RecentMap {
             young: HashMap::new(),
             old: HashMap::new(),
             entries_max,
         }
     }
 
-    pub(super) fn get(&self, key: Key) -> Option<V> {
+    pub(super) fn get(&self, key: ResourceKey) -> Option<V> {
         self.young.get(&key).or_else(|| self.old.get(&key)).cloned()
     }
 
     /// Sets a value. When half of the room is used, the older half is forgotten.
-    pub(super) fn put(&mut self, key: Key, value: V) {
+    pub(super) fn put(&mut self, key: ResourceKey, value: V) {
         if self.young.insert(key, value).is_none() {
             self.old.remove(&key);
         }
@@ -37,7 +37,7 @@ impl<V: Clone> Recent<V> {
         }
     }
 
-    pub(super) fn remove(&mut self, key: Key) {
+    pub(super) fn remove(&mut self, key: ResourceKey) {
         self.young.remove(&key);
         self.old.remove(&key);
     }
@@ -49,13 +49,13 @@ impl<V: Clone> Recent<V> {
 
 #[cfg(test)]
 mod tests {
-    use super::Recent;
-    use crate::decide::fence::TableBuilder;
+    use super::RecentMap;
+    use crate::decide::fence::FenceTableBuilder;
 
     #[test]
     fn the_oldest_entries_are_forgotten_and_used_ones_are_kept() {
-        let table = TableBuilder::<()>::default().build();
-        let mut recent = Recent::new(100);
+        let table = FenceTableBuilder::<()>::default().build();
+        let mut recent = RecentMap::new(100);
         let used = table.key("used");
         for n in 0..1_000 {
             recent.put(table.key(&format!("r{n}")), 1);

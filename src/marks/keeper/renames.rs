@@ -8,7 +8,7 @@
 //!
 //! The list's mutex may be taken under the lock of a fence, but never the other way round.
 
-mod link;
+mod barrier;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -20,63 +20,65 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use self::link::{Link, NewName, has_requests};
+use self::barrier::{NewName, RenameBarrier, has_requests};
 use super::active::WaiterKind;
-use super::{Ask, Fence, Keeper};
+use super::{Fence, FenceClaim, Keeper};
 use crate::base::Token;
-use crate::decide::fence::{Claim, Key};
-use crate::decide::rules::Rename;
-use crate::marks::ledger::StoreError;
+use crate::decide::fence::{Claim, ResourceKey};
+use crate::decide::rules::FenceRename;
+use crate::marks::ledger::LedgerError;
 
 /// The requests and the changes of marks that wait for writes under old names.
 #[derive(Default)]
-pub(super) struct RenameHolds {
+pub(super) struct RenameBarriers {
     is_used: AtomicBool,
     /// One for each reload whose links are not over.
-    all: Mutex<Vec<Arc<Mutex<Holds>>>>,
+    all: Mutex<Vec<Arc<Mutex<ReloadBarriers>>>>,
 }
 
 #[derive(Default)]
-struct Holds {
+struct ReloadBarriers {
     /// Each with the highest token that need not wait.
     names: Vec<(NewName, Option<Token>)>,
     /// The fences that have the old writes.
-    linked: HashSet<Key>,
+    old_fences: HashSet<ResourceKey>,
     /// False while the old writes are searched for. That can take seconds, so only raises wait meanwhile.
-    is_linked: bool,
+    is_installed: bool,
     /// The resources that were told to wait.
-    held: BTreeSet<Arc<str>>,
+    blocked: BTreeSet<Arc<str>>,
 }
 
-/// The renames of one reload. Until [`Linking::link`], every change of a mark under a new name waits.
-pub(crate) struct Linking {
+/// The renames of one reload. Until [`RenameTracker::install_barriers`], every change of a mark under a new name waits.
+pub(crate) struct RenameTracker {
     keeper: Arc<Keeper>,
-    renames: Vec<Rename>,
-    holds: Arc<Mutex<Holds>>,
+    renames: Vec<FenceRename>,
+    barriers: Arc<Mutex<ReloadBarriers>>,
 }
 
-impl RenameHolds {
+impl RenameBarriers {
     /// Whether a raise to this token has to wait. Without a token, it does.
-    pub(super) fn holds_raise(&self, resource: &str, token: Option<Token>) -> bool {
-        self.is_used() && self.holds(resource, |_, passes| token.is_none() || token > passes)
+    pub(super) fn blocks_raise(&self, resource: &str, token: Option<Token>) -> bool {
+        self.is_used() && self.blocks(resource, |_, passes| token.is_none() || token > passes)
     }
 
     /// Whether a request with this token has to wait, even if the token is the mark.
-    pub(super) fn holds_request(&self, resource: &str, token: Token) -> bool {
-        self.is_used() && self.holds(resource, |is_linked, passes| is_linked && Some(token) > passes)
+    pub(super) fn blocks_request(&self, resource: &str, token: Token) -> bool {
+        self.is_used()
+            && self.blocks(resource, |is_installed, passes| {
+                is_installed && Some(token) > passes
+            })
     }
 
     /// The same for the fast path, which pays one load unless a reload has links.
     #[inline(always)]
-    pub(super) fn holds_any(&self, asks: &[Ask<'_>]) -> bool {
-        self.is_used() && self.holds_some(asks)
+    pub(super) fn blocks_any(&self, claims: &[FenceClaim<'_>]) -> bool {
+        self.is_used() && self.blocks_some(claims)
     }
 
     #[cold]
-    fn holds_some(&self, asks: &[Ask<'_>]) -> bool {
-        let is_held =
-            |ask: &Ask<'_>| matches!(ask.claim, Claim::Token(token) if self.holds_request(ask.name, token));
-        asks.iter().any(is_held)
+    fn blocks_some(&self, claims: &[FenceClaim<'_>]) -> bool {
+        let is_blocked = |fence_claim: &FenceClaim<'_>| matches!(fence_claim.claim, Claim::Token(token) if self.blocks_request(fence_claim.name, token));
+        claims.iter().any(is_blocked)
     }
 
     #[inline(always)]
@@ -84,27 +86,29 @@ impl RenameHolds {
         self.is_used.load(Ordering::SeqCst)
     }
 
-    /// `waits` gets [`Holds::is_linked`] and the highest token that need not wait. Each look advances the fences that wait.
-    fn holds(&self, resource: &str, waits: impl Fn(bool, Option<Token>) -> bool) -> bool {
-        let mut is_held = false;
-        for holds in &*self.all.lock() {
-            let holds = &mut *holds.lock();
-            let mut fitting = holds.names.iter().filter(|(name, _)| name.fits(resource));
-            if fitting.any(|(_, passes)| waits(holds.is_linked, *passes)) {
-                holds.held.insert(resource.into());
-                is_held = true;
+    /// `waits` gets [`ReloadBarriers::is_installed`] and the highest token that need not wait. Each look advances the fences that wait.
+    fn blocks(&self, resource: &str, waits: impl Fn(bool, Option<Token>) -> bool) -> bool {
+        let mut is_blocked = false;
+        for barriers in &*self.all.lock() {
+            let barriers = &mut *barriers.lock();
+            let mut fitting = barriers.names.iter().filter(|(name, _)| name.fits(resource));
+            if fitting.any(|(_, passes)| waits(barriers.is_installed, *passes)) {
+                barriers.blocked.insert(resource.into());
+                is_blocked = true;
             }
         }
-        is_held
+        is_blocked
     }
 
     /// The fences whose writes some reload still waits for.
-    fn linked(&self) -> HashSet<Key> {
+    fn old_fences(&self) -> HashSet<ResourceKey> {
         let all = self.all.lock();
-        all.iter().flat_map(|holds| holds.lock().linked.clone()).collect()
+        all.iter()
+            .flat_map(|barriers| barriers.lock().old_fences.clone())
+            .collect()
     }
 
-    fn change(&self, edit: impl FnOnce(&mut Vec<Arc<Mutex<Holds>>>)) {
+    fn change(&self, edit: impl FnOnce(&mut Vec<Arc<Mutex<ReloadBarriers>>>)) {
         let mut all = self.all.lock();
         edit(&mut all);
         self.is_used.store(!all.is_empty(), Ordering::SeqCst);
@@ -118,65 +122,65 @@ impl Keeper {
     }
 }
 
-impl Linking {
+impl RenameTracker {
     /// Comes before the first request under the new rules.
-    pub(crate) fn begin(keeper: Arc<Keeper>, renames: Vec<Rename>) -> Linking {
+    pub(crate) fn begin(keeper: Arc<Keeper>, renames: Vec<FenceRename>) -> RenameTracker {
         if keeper.doubts.has_unsettled_run() {
             // Also if this reload forgets the old names.
             let new_names = renames.iter().map(|rename| rename.to.pattern.clone());
             keeper.doubts.add_new_names(new_names);
         }
         let names = renames.iter().map(|rename| (NewName::of(rename, None), None));
-        let holds = Arc::new(Mutex::new(Holds {
+        let barriers = Arc::new(Mutex::new(ReloadBarriers {
             names: names.collect(),
-            ..Holds::default()
+            ..ReloadBarriers::default()
         }));
-        keeper.renames.change(|all| all.push(Arc::clone(&holds)));
-        Linking {
+        keeper.renames.change(|all| all.push(Arc::clone(&barriers)));
+        RenameTracker {
             keeper,
             renames,
-            holds,
+            barriers,
         }
     }
 
     /// Comes when no request begins under the old rules any more. `has_old_work` says whether one is still under way.
     /// It returns when higher tokens wait for the old writes.
-    pub(crate) fn link(self, has_old_work: impl Fn() -> bool + Send + 'static) {
+    pub(crate) fn install_barriers(self, has_old_work: impl Fn() -> bool + Send + 'static) {
         if self.renames.is_empty() {
             return;
         }
-        let (linked, told) = mpsc::channel();
-        thread::spawn(move || self.follow(has_old_work, linked));
+        let (installed, on_installed) = mpsc::channel();
+        thread::spawn(move || self.follow(has_old_work, installed));
         // If the ledger hangs, the gate must still take signals and further reloads.
-        let _still_searches = told.recv_timeout(SEARCH_WAIT_MAX);
+        let _still_searches = on_installed.recv_timeout(SEARCH_WAIT_MAX);
     }
 
-    fn follow(&self, has_old_work: impl Fn() -> bool, linked: Sender<()>) {
-        let mut links = self.links();
-        let mut linked = Some(linked);
+    fn follow(&self, has_old_work: impl Fn() -> bool, installed: Sender<()>) {
+        let mut barriers = self.create_barriers();
+        let mut installed = Some(installed);
         // Nothing else refers to the keeper of a tenure that has ended.
         while Arc::strong_count(&self.keeper) > 1 {
             // Before the fences are read, because a request leaves its doubt before it ends.
             let has_old_work = has_old_work();
-            let held = self.holds.lock().held.clone();
-            links.retain_mut(|link| link.look(has_old_work, &held));
-            self.holds.lock().linked = links.iter().map(Link::old_key).collect();
-            self.hold(links.iter().map(Link::hold).collect());
-            if let Some(linked) = linked.take() {
-                let _nobody_waits = linked.send(());
+            let blocked = self.barriers.lock().blocked.clone();
+            barriers.retain_mut(|barrier| barrier.poll(has_old_work, &blocked));
+            self.barriers.lock().old_fences = barriers.iter().map(RenameBarrier::old_key).collect();
+            self.set_blocked_names(barriers.iter().map(RenameBarrier::blocked_name).collect());
+            if let Some(installed) = installed.take() {
+                let _nobody_waits = installed.send(());
             }
-            if links.is_empty() && !self.keeper.doubts.has_unsettled_run() {
+            if barriers.is_empty() && !self.keeper.doubts.has_unsettled_run() {
                 return;
             }
-            thread::sleep(PERIOD);
+            thread::sleep(POLL_PERIOD);
         }
     }
 
-    fn links(&self) -> Vec<Link<'_>> {
+    fn create_barriers(&self) -> Vec<RenameBarrier<'_>> {
         let mut unsettled = self.unsettled_fences();
         let are_named = self.find_names(&mut unsettled).is_ok();
-        let renamed_before = self.keeper.renames.linked();
-        let mut links = Vec::new();
+        let renamed_before = self.keeper.renames.old_fences();
+        let mut barriers = Vec::new();
         for (key, mut name) in unsettled {
             let Some(fence) = self.keeper.fences.at(key) else {
                 continue;
@@ -184,24 +188,26 @@ impl Linking {
             // The rules that this reload replaces have given such writes yet another name.
             let is_renamed = renamed_before.contains(&key);
             name.take_if(|_| is_renamed);
-            let may_fit = |rename: &&Rename| match &name {
+            let may_fit = |rename: &&FenceRename| match &name {
                 Some(name) => rename.from.pattern.fits(name),
-                None => is_renamed || !are_named || fence.door.is_bare(),
+                None => is_renamed || !are_named || fence.door.is_unmarked(),
             };
             let fitting = self.renames.iter().filter(may_fit);
-            links.extend(fitting.map(|rename| Link::new(&self.keeper, fence.clone(), name.as_ref(), rename)));
+            barriers.extend(
+                fitting.map(|rename| RenameBarrier::new(&self.keeper, fence.clone(), name.as_ref(), rename)),
+            );
         }
-        links
+        barriers
     }
 
     /// Each with its name, if the fence knows it.
-    fn unsettled_fences(&self) -> HashMap<Key, Option<Arc<str>>> {
+    fn unsettled_fences(&self) -> HashMap<ResourceKey, Option<Arc<str>>> {
         let mut unsettled = HashMap::new();
         for entry in self.keeper.fences.table.entries() {
             let slot = entry.active();
             let active = slot.as_deref();
             let has_doubts = active.is_some_and(|active| !active.core().is_at_rest());
-            if has_requests(&entry.door, active) || has_doubts || self.keeper.doubts.is_held(entry.key()) {
+            if has_requests(&entry.door, active) || has_doubts || self.keeper.doubts.is_blocked(entry.key()) {
                 unsettled.insert(entry.key(), active.and_then(|active| active.name.clone()));
             }
         }
@@ -209,7 +215,7 @@ impl Linking {
     }
 
     /// Names the fences that have a mark under an old name.
-    fn find_names(&self, fences: &mut HashMap<Key, Option<Arc<str>>>) -> Result<(), StoreError> {
+    fn find_names(&self, fences: &mut HashMap<ResourceKey, Option<Arc<str>>>) -> Result<(), LedgerError> {
         let prefixes = self.renames.iter().map(|rename| rename.from.pattern.prefix());
         for prefix in prefixes.collect::<BTreeSet<_>>() {
             let mut after = None;
@@ -230,29 +236,29 @@ impl Linking {
     }
 
     /// Replaces the holds. The fences that have waited ask again.
-    fn hold(&self, names: Vec<(NewName, Option<Token>)>) {
-        let mut holds = self.holds.lock();
-        holds.names = names;
-        holds.is_linked = true;
-        let held = std::mem::take(&mut holds.held);
-        drop(holds);
-        for fence in held.iter().filter_map(|name| self.keeper.fences.get(name)) {
+    fn set_blocked_names(&self, names: Vec<(NewName, Option<Token>)>) {
+        let mut barriers = self.barriers.lock();
+        barriers.names = names;
+        barriers.is_installed = true;
+        let blocked = std::mem::take(&mut barriers.blocked);
+        drop(barriers);
+        for fence in blocked.iter().filter_map(|name| self.keeper.fences.get(name)) {
             self.keeper.advance(&fence);
-            wake_held_requests(&fence);
+            wake_blocked_requests(&fence);
         }
     }
 }
 
-impl Drop for Linking {
+impl Drop for RenameTracker {
     fn drop(&mut self) {
         let renames = &self.keeper.renames;
-        renames.change(|all| all.retain(|holds| !Arc::ptr_eq(holds, &self.holds)));
-        self.hold(Vec::new());
+        renames.change(|all| all.retain(|barriers| !Arc::ptr_eq(barriers, &self.barriers)));
+        self.set_blocked_names(Vec::new());
     }
 }
 
 /// At an open door, no raise is under way whose end would wake them.
-fn wake_held_requests(fence: &Fence<'_>) {
+fn wake_blocked_requests(fence: &Fence<'_>) {
     let slot = fence.active();
     let open = slot.iter().filter(|_| !fence.door.is_shut());
     let wakers: Vec<_> = open
@@ -263,6 +269,6 @@ fn wake_held_requests(fence: &Fence<'_>) {
 }
 
 /// A flight tells nobody of its end, unless its own fence is shut. So the links are polled.
-const PERIOD: Duration = Duration::from_millis(20);
+const POLL_PERIOD: Duration = Duration::from_millis(20);
 const SEARCH_WAIT_MAX: Duration = Duration::from_secs(10);
 const PAGE: usize = 1000;

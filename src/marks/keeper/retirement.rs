@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use super::{Keeper, Work};
+use super::{Keeper, WorkKind};
 use crate::base::clock::boot_now;
-use crate::marks::ledger::Presence;
+use crate::marks::ledger::UsageTracking;
 
 impl Keeper {
     /// The tenure is over. The keeper does nothing more, and the timer stops too.
@@ -17,20 +17,20 @@ impl Keeper {
         self.timer.stop();
         self.sweeper.stop();
         let keeper = Arc::clone(self);
-        let lapse_later = move || {
-            while keeper.awaits_answers() {
-                thread::sleep(LOOK_PAUSE);
+        let expire_later = move || {
+            while keeper.awaits_responses() {
+                thread::sleep(POLL_PERIOD);
             }
-            keeper.lapse();
+            keeper.expire();
         };
         let thread = thread::Builder::new().name("last-answers".to_owned());
-        if !self.awaits_answers() || thread.spawn(lapse_later).is_err() {
-            self.lapse();
+        if !self.awaits_responses() || thread.spawn(expire_later).is_err() {
+            self.expire();
         }
     }
 
-    fn awaits_answers(&self) -> bool {
-        let Presence::Shared(crew) = self.ledger.footprint().presence else {
+    fn awaits_responses(&self) -> bool {
+        let UsageTracking::Shared(group) = self.ledger.footprint().usage_tracking else {
             return false;
         };
         let has_committed = |key| {
@@ -39,10 +39,10 @@ impl Keeper {
                 .is_some_and(|fence| fence.door.committed() > 0)
         };
         // A session has no last answer.
-        boot_now().plus(LOOK_PAUSE) < crew.connections_end()
-            && self.work.count(&[Work::Write]) > 0
+        boot_now().plus(POLL_PERIOD) < group.reset_deadline()
+            && self.work.count(&[WorkKind::Write]) > 0
             && self.in_use.keys().into_iter().any(has_committed)
     }
 }
 
-const LOOK_PAUSE: Duration = Duration::from_millis(20);
+const POLL_PERIOD: Duration = Duration::from_millis(20);

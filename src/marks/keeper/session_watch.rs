@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-use super::flight::{Cut, Flight, Watch};
-use super::ownership::LapseWaiter;
+use super::flight::{Flight, FlightCut, FlightWatch};
+use super::ownership::ExpiryWaiter;
 
 /// Watches the fences of a flight and the ownership, also after the flight has ended. One task polls it.
 ///
@@ -13,14 +13,14 @@ use super::ownership::LapseWaiter;
 /// at one lock for each statement.
 #[derive(Debug)]
 pub struct SessionWatch<'k> {
-    fences: Watch<'k>,
-    lapse: Option<LapseWaiter>,
-    wakeup: Option<Arc<Wakeup>>,
+    fences: FlightWatch<'k>,
+    expiry: Option<ExpiryWaiter>,
+    wakeup: Option<Arc<FlagWaker>>,
 }
 
 /// A waker that remembers that it was used.
 #[derive(Debug)]
-struct Wakeup {
+struct FlagWaker {
     has_happened: AtomicBool,
     task: Waker,
 }
@@ -31,7 +31,7 @@ impl<'k> SessionWatch<'k> {
     pub fn of(flight: &Flight<'k>) -> SessionWatch<'k> {
         SessionWatch {
             fences: flight.watch().uncounted(),
-            lapse: flight.lapse_waiter(),
+            expiry: flight.expiry_waiter(),
             wakeup: None,
         }
     }
@@ -42,12 +42,12 @@ impl<'k> SessionWatch<'k> {
     }
 
     /// Why the session is overtaken.
-    pub(crate) fn cut(&self) -> Cut {
+    pub(crate) fn cut(&self) -> FlightCut {
         self.fences.cut()
     }
 
     /// Ready when the flight's tokens can't commit any more.
-    pub fn poll_cut(&mut self, cx: &mut Context<'_>) -> Poll<Cut> {
+    pub fn poll_cut(&mut self, cx: &mut Context<'_>) -> Poll<FlightCut> {
         // Acquire: pairs with `wake`. The flag is set before the task is woken, so no wakeup is missed.
         if self
             .wakeup
@@ -57,18 +57,18 @@ impl<'k> SessionWatch<'k> {
             return Poll::Pending;
         }
         self.wakeup = None;
-        let wakeup = Arc::new(Wakeup {
+        let wakeup = Arc::new(FlagWaker {
             has_happened: AtomicBool::new(false),
             task: cx.waker().clone(),
         });
         let waker = Waker::from(Arc::clone(&wakeup));
         let cx = &mut Context::from_waker(&waker);
         if self
-            .lapse
+            .expiry
             .as_mut()
-            .is_some_and(|lapse| lapse.poll_lapsed(cx).is_ready())
+            .is_some_and(|expiry| expiry.poll_expired(cx).is_ready())
         {
-            return Poll::Ready(Cut::NotOwner);
+            return Poll::Ready(FlightCut::NotOwner);
         }
         if self.fences.poll_shut(cx).is_ready() {
             return Poll::Ready(self.fences.cut());
@@ -78,7 +78,7 @@ impl<'k> SessionWatch<'k> {
     }
 }
 
-impl Wake for Wakeup {
+impl Wake for FlagWaker {
     fn wake(self: Arc<Self>) {
         self.has_happened.store(true, Ordering::Release);
         self.task.wake_by_ref();

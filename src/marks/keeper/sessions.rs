@@ -11,33 +11,33 @@ use tokio::sync::oneshot;
 use super::Keeper;
 use super::doubts::LostSession;
 use crate::base::Moment;
-use crate::decide::fence::Key;
-use crate::decide::proof::{Case, CaseRegistry, Finding, Reach, Session};
+use crate::decide::fence::ResourceKey;
+use crate::decide::proof::{OrphanRegistry, OrphanedSession, ProbeFinding, StoreSession, UpstreamReach};
 use crate::decide::resource::ResourceEvent;
-use crate::marks::ledger::{Presence, StoreError};
+use crate::marks::ledger::{LedgerError, UsageTracking};
 
 /// A session that may carry fenced writes of one keeper.
 ///
-/// Drop it only after the connection is closed. Unless [`Recorded::ended`] was called, the session is a case from
+/// Drop it only after the connection is closed. Unless [`RecordedSession::ended`] was called, the session is a case from
 /// then on.
 #[derive(Debug)]
-pub(crate) struct Recorded {
+pub(crate) struct RecordedSession {
     keeper: Arc<Keeper>,
     number: u64,
     /// `None` once all is known to have settled.
-    session: Option<Session>,
+    session: Option<StoreSession>,
     settle_after: Duration,
-    doubts: Vec<(Key, Instant)>,
+    doubts: Vec<(ResourceKey, Instant)>,
     ends: Vec<Instant>,
 }
 
 /// A record that is on its way to the ledger. A drop erases it.
 #[derive(Debug)]
-pub(crate) struct Recording {
+pub(crate) struct PendingSessionRecord {
     /// It has no session yet.
-    recorded: Recorded,
-    session: Session,
-    answer: Option<oneshot::Receiver<Result<(), StoreError>>>,
+    recorded: RecordedSession,
+    session: StoreSession,
+    response: Option<oneshot::Receiver<Result<(), LedgerError>>>,
 }
 
 impl Keeper {
@@ -45,9 +45,9 @@ impl Keeper {
     ///
     /// # Errors
     /// The ledger has failed, so the configuration must not be used.
-    pub(crate) fn describe(&self, reaches: &[Reach]) -> Result<(), StoreError> {
+    pub(crate) fn record_upstreams(&self, reaches: &[UpstreamReach]) -> Result<(), LedgerError> {
         let sessions = self.ledger.footprint().sessions;
-        sessions.map_or(Ok(()), |sessions| sessions.describe(reaches))
+        sessions.map_or(Ok(()), |sessions| sessions.record_reaches(reaches))
     }
 
     /// Records a session. No fenced write may go out on its connection before this has returned. A record that
@@ -57,10 +57,10 @@ impl Keeper {
     /// The ledger has failed, so the session must not write.
     pub(crate) async fn record(
         self: &Arc<Self>,
-        session: Session,
+        session: StoreSession,
         settle_after: Duration,
-        begun: Option<Box<Recording>>,
-    ) -> Result<Recorded, StoreError> {
+        begun: Option<Box<PendingSessionRecord>>,
+    ) -> Result<RecordedSession, LedgerError> {
         if let Some(begun) = begun
             && begun.recorded.is_for(self)
             && (&begun.session, begun.recorded.settle_after) == (&session, settle_after)
@@ -89,10 +89,14 @@ impl Keeper {
     }
 
     /// Gives a session's record to the ledger, and doesn't wait. [`Keeper::record`] has to follow.
-    pub(crate) fn begin_record(self: &Arc<Self>, session: Session, settle_after: Duration) -> Recording {
+    pub(crate) fn begin_record(
+        self: &Arc<Self>,
+        session: StoreSession,
+        settle_after: Duration,
+    ) -> PendingSessionRecord {
         let number = self.doubts.next_session.fetch_add(1, Ordering::Relaxed);
         // Without a session, a drop only erases the record.
-        let recorded = Recorded {
+        let recorded = RecordedSession {
             keeper: Arc::clone(self),
             number,
             session: None,
@@ -100,84 +104,87 @@ impl Keeper {
             doubts: Vec::new(),
             ends: Vec::new(),
         };
-        let answer = self.ledger.footprint().sessions.map(|sessions| {
-            let (tell, answer) = oneshot::channel();
+        let response = self.ledger.footprint().sessions.map(|sessions| {
+            let (sender, response) = oneshot::channel();
             sessions.record(
                 number,
                 session.clone(),
-                Box::new(move |result| drop(tell.send(result))),
+                Box::new(move |result| drop(sender.send(result))),
             );
-            answer
+            response
         });
-        Recording {
+        PendingSessionRecord {
             recorded,
             session,
-            answer,
+            response,
         }
     }
 
-    /// The sessions in question. Whoever can look for one at its store calls [`Keeper::report_look`].
-    pub(crate) fn cases(&self) -> &CaseRegistry {
-        &self.doubts.cases
+    /// The sessions in question. Whoever can look for one at its store calls [`Keeper::report_probe`].
+    pub(crate) fn orphans(&self) -> &OrphanRegistry {
+        &self.doubts.orphans
     }
 
     /// Takes what a look at this upstream has shown, and lets the raises go on that have waited for it.
-    pub(crate) fn report_look(
+    pub(crate) fn report_probe(
         self: &Arc<Self>,
         upstream: &str,
-        findings: impl IntoIterator<Item = (Arc<Case>, Finding)>,
+        findings: impl IntoIterator<Item = (Arc<OrphanedSession>, ProbeFinding)>,
     ) {
-        let (now, mut has_news) = (Instant::now(), false);
-        for (case, finding) in findings {
-            has_news |= case.note_look(upstream, finding, now, |new| self.metrics.count_finding(new));
+        let (now, mut has_changed) = (Instant::now(), false);
+        for (orphan, finding) in findings {
+            has_changed |= orphan.record_probe(upstream, finding, now, |new| self.metrics.count_finding(new));
         }
-        if has_news {
-            self.close_cases();
+        if has_changed {
+            self.close_orphans();
         }
     }
 
     /// The same for findings that come from no single look of this gate.
-    pub(crate) fn report(self: &Arc<Self>, findings: impl IntoIterator<Item = (Arc<Case>, Finding)>) {
-        let (now, mut has_news) = (Instant::now(), false);
-        for (case, finding) in findings {
-            if case.note(finding.clone(), now) {
+    pub(crate) fn report(
+        self: &Arc<Self>,
+        findings: impl IntoIterator<Item = (Arc<OrphanedSession>, ProbeFinding)>,
+    ) {
+        let (now, mut has_changed) = (Instant::now(), false);
+        for (orphan, finding) in findings {
+            if orphan.record(finding.clone(), now) {
                 self.metrics.count_finding(&finding);
-                has_news = true;
+                has_changed = true;
             }
         }
-        if has_news {
-            self.close_cases();
+        if has_changed {
+            self.close_orphans();
         }
     }
 
     /// Ends the doubts that have proof, and lets held fences go on.
-    pub(crate) fn close_cases(self: &Arc<Self>) {
-        let held = self.doubts.close_cases(|key, until| {
+    pub(crate) fn close_orphans(self: &Arc<Self>) {
+        let blocked = self.doubts.close_orphans(|key, until| {
             if let Some(fence) = self.fences.at(key) {
                 let until = self.clock.moment(until);
                 self.transition(&fence, ResourceEvent::DoubtProven { until });
             }
         });
-        for fence in held.into_iter().filter_map(|key| self.fences.at(key)) {
+        for fence in blocked.into_iter().filter_map(|key| self.fences.at(key)) {
             self.advance(&fence);
         }
-        if let Presence::Shared(crew) = self.ledger.footprint().presence {
-            crew.reconsider();
+        if let UsageTracking::Shared(group) = self.ledger.footprint().usage_tracking {
+            group.reconsider();
         }
     }
 }
 
-impl Recording {
-    async fn finish(mut self) -> Result<Recorded, StoreError> {
-        if let Some(answer) = self.answer {
-            answer.await.unwrap_or(Err(StoreError::Closed))?;
+impl PendingSessionRecord {
+    async fn finish(mut self) -> Result<RecordedSession, LedgerError> {
+        if let Some(response) = self.response {
+            response.await.unwrap_or(Err(LedgerError::Closed))?;
         }
         self.recorded.session = Some(self.session);
         Ok(self.recorded)
     }
 }
 
-impl Recorded {
+impl RecordedSession {
     /// Whether the session may carry this keeper's flights. Another keeper needs a record of its own.
     #[inline]
     pub(crate) fn is_for(&self, keeper: &Arc<Keeper>) -> bool {
@@ -196,10 +203,10 @@ impl Recorded {
         self.settle_after = self.settle_after.max(settle_after);
     }
 
-    pub(super) fn has_lost(
+    pub(super) fn add_doubts(
         &mut self,
         keeper: &Arc<Keeper>,
-        fences: impl Iterator<Item = Key>,
+        fences: impl Iterator<Item = ResourceKey>,
         until: Moment,
     ) {
         if self.is_for(keeper) {
@@ -210,7 +217,7 @@ impl Recorded {
     }
 }
 
-impl Drop for Recorded {
+impl Drop for RecordedSession {
     fn drop(&mut self) {
         let (keeper, number) = (&self.keeper, self.number);
         let Some(session) = self.session.take() else {
@@ -224,7 +231,7 @@ impl Drop for Recorded {
         let until = Instant::now() + self.settle_after;
         keeper.doubts.add_lost(LostSession {
             number,
-            case: keeper.cases().open(session, until, self.settle_after),
+            orphan: keeper.orphans().open(session, until, self.settle_after),
             doubts: std::mem::take(&mut self.doubts),
             ends: std::mem::take(&mut self.ends),
             is_shared: false,

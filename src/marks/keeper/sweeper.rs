@@ -1,6 +1,6 @@
 //! A thread that finds the marks that nobody has used for their `forget_after`.
 //!
-//! Requests read no clock. The thread looks at each passing mark [`LOOKS`] times in that time, and the door
+//! Requests read no clock. The thread looks at each passing mark [`POLLS`] times in that time, and the door
 //! says whether it was used since the last look. The table has no names, so the thread keeps them.
 
 use std::collections::BTreeMap;
@@ -11,33 +11,33 @@ use parking_lot::{Condvar, Mutex};
 
 use super::Keeper;
 use super::active::ActiveFence;
-use super::fences::Fences;
+use super::fences::FenceSet;
 use crate::base::TokenFormat;
 use crate::base::clock::wall_ms;
-use crate::decide::fence::Usage;
-use crate::decide::rules::Forgetting;
-use crate::marks::ledger::{Floor, FloorLimit, Mark, Presence, StoreError};
+use crate::decide::fence::FenceUsage;
+use crate::decide::rules::ForgetPolicy;
+use crate::marks::ledger::{Floor, FloorLimit, LedgerError, Mark, UsageTracking};
 use crate::observe::paced;
 
 /// What the keeper tells the thread.
 #[derive(Debug, Default)]
-pub(super) struct Sweeper {
-    inbox: Mutex<Inbox>,
+pub(super) struct IdleMarkSweeper {
+    inbox: Mutex<SweeperInbox>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct Inbox {
-    rules: Arc<Forgetting>,
+struct SweeperInbox {
+    rules: Arc<ForgetPolicy>,
     /// The resources that have got a mark since the thread last looked.
     new: Vec<(Arc<str>, TokenFormat)>,
     has_thread: bool,
     is_stopped: bool,
 }
 
-impl Sweeper {
+impl IdleMarkSweeper {
     /// A resource has got its first mark, or a reset may have changed its format.
-    pub(super) fn note(&self, name: &Arc<str>, format: TokenFormat) {
+    pub(super) fn record(&self, name: &Arc<str>, format: TokenFormat) {
         let mut inbox = self.inbox.lock();
         if !inbox.rules.is_empty() && !inbox.is_stopped {
             inbox.new.push((Arc::clone(name), format));
@@ -51,12 +51,12 @@ impl Sweeper {
     }
 
     /// From now on marks go by these rules. If they differ from those before, the time of all marks begins again.
-    pub(super) fn forget_by(self: &Arc<Self>, keeper: &Arc<Keeper>, rules: &Arc<Forgetting>) {
+    pub(super) fn forget_by(self: &Arc<Self>, keeper: &Arc<Keeper>, rules: &Arc<ForgetPolicy>) {
         keeper.token_order.set_rules(rules);
-        if let Presence::Shared(crew) = keeper.ledger.footprint().presence {
-            keeper.fences.brief.set_rules(rules);
+        if let UsageTracking::Shared(group) = keeper.ledger.footprint().usage_tracking {
+            keeper.fences.eager_releases.set_rules(rules);
             // Only the store knows whether another gate uses a mark.
-            return crew.forget_by(Arc::clone(rules));
+            return group.set_forgetting_rules(Arc::clone(rules));
         }
         let mut inbox = self.inbox.lock();
         if inbox.rules == *rules {
@@ -78,8 +78,8 @@ impl Sweeper {
     }
 }
 
-fn run(keeper: &Weak<Keeper>, sweeper: &Sweeper) {
-    let mut sweep = Sweep::default();
+fn run(keeper: &Weak<Keeper>, sweeper: &IdleMarkSweeper) {
+    let mut sweep = SweepState::default();
     loop {
         let mut inbox = sweeper.inbox.lock();
         if !inbox.is_stopped && Arc::ptr_eq(&inbox.rules, &sweep.rules) {
@@ -89,9 +89,9 @@ fn run(keeper: &Weak<Keeper>, sweeper: &Sweeper) {
             return;
         }
         if !Arc::ptr_eq(&inbox.rules, &sweep.rules) {
-            sweep = Sweep {
+            sweep = SweepState {
                 rules: Arc::clone(&inbox.rules),
-                ..Sweep::default()
+                ..SweepState::default()
             };
         }
         let new = std::mem::take(&mut inbox.new);
@@ -108,64 +108,64 @@ fn run(keeper: &Weak<Keeper>, sweeper: &Sweeper) {
 
 /// The state of the thread for one set of rules.
 #[derive(Default)]
-struct Sweep {
-    rules: Arc<Forgetting>,
+struct SweepState {
+    rules: Arc<ForgetPolicy>,
     /// Whether the marks that the store had before are in `groups`.
-    has_read_store: bool,
+    has_read_ledger: bool,
     /// The passing marks, by their `forget_after`.
-    groups: BTreeMap<Duration, Group>,
+    groups: BTreeMap<Duration, SweepGroup>,
 }
 
-struct Group {
+struct SweepGroup {
     /// When the last look has ended.
-    looked_at: Instant,
-    marks: BTreeMap<Arc<str>, Watched>,
+    polled_at: Instant,
+    marks: BTreeMap<Arc<str>, TrackedMark>,
 }
 
-struct Watched {
+struct TrackedMark {
     format: TokenFormat,
     /// How many looks in a row have seen the mark without a use between them.
-    looks: u8,
+    polls: u8,
 }
 
-impl Sweep {
+impl SweepState {
     fn pause(&self) -> Duration {
-        let left = |(after, group): (&Duration, &Group)| {
-            (*after / u32::from(LOOKS)).saturating_sub(group.looked_at.elapsed())
+        let left = |(after, group): (&Duration, &SweepGroup)| {
+            (*after / u32::from(POLLS)).saturating_sub(group.polled_at.elapsed())
         };
         let next = self.groups.iter().map(left).min();
         next.unwrap_or(PAUSE_MAX).clamp(PAUSE_MIN, PAUSE_MAX)
     }
 
     fn add(&mut self, name: Arc<str>, format: TokenFormat) {
-        let Some(fate) = self.rules.fate(&name, format) else {
+        let Some(fate) = self.rules.expiry_of(&name, format) else {
             return;
         };
-        let group = self.groups.entry(fate.after).or_insert_with(|| Group {
-            looked_at: Instant::now(),
+        let group = self.groups.entry(fate.after).or_insert_with(|| SweepGroup {
+            polled_at: Instant::now(),
             marks: BTreeMap::new(),
         });
-        group.marks.insert(name, Watched { format, looks: 0 });
+        group.marks.insert(name, TrackedMark { format, polls: 0 });
     }
 
-    fn step(&mut self, keeper: &Keeper) -> Result<(), StoreError> {
+    fn step(&mut self, keeper: &Keeper) -> Result<(), LedgerError> {
         keeper.floor_writer.forget(&keeper.fences, &keeper.raises, &[])?;
-        if !self.has_read_store {
-            self.read_store(keeper)?;
-            self.has_read_store = true;
+        if !self.has_read_ledger {
+            self.read_ledger(keeper)?;
+            self.has_read_ledger = true;
         }
         for (after, group) in &mut self.groups {
-            if group.looked_at.elapsed() >= *after / u32::from(LOOKS) {
-                let mut idle = group.look(&keeper.fences, &self.rules);
-                group.looked_at = Instant::now();
-                keep_leaps(keeper, &self.rules, &mut idle)?;
+            if group.polled_at.elapsed() >= *after / u32::from(POLLS) {
+                let mut idle = group.poll(&keeper.fences, &self.rules);
+                group.polled_at = Instant::now();
+                exclude_large_steps(keeper, &self.rules, &mut idle)?;
                 group.forget(keeper, &self.rules, &idle)?;
             }
         }
         Ok(())
     }
 
-    fn read_store(&mut self, keeper: &Keeper) -> Result<(), StoreError> {
+    fn read_ledger(&mut self, keeper: &Keeper) -> Result<(), LedgerError> {
         for prefix in Arc::clone(&self.rules).prefixes(None) {
             each_mark(keeper, prefix, |name, mark| self.add(name.into(), mark.format))?;
         }
@@ -174,12 +174,12 @@ impl Sweep {
 }
 
 /// Takes out the marks that would move their floor by more than `max_step`.
-fn keep_leaps(
+fn exclude_large_steps(
     keeper: &Keeper,
-    rules: &Forgetting,
+    rules: &ForgetPolicy,
     idle: &mut Vec<(Arc<str>, Floor)>,
-) -> Result<(), StoreError> {
-    let fate = |name: &str, floor: &Floor| rules.fate(name, floor.mark.format);
+) -> Result<(), LedgerError> {
+    let fate = |name: &str, floor: &Floor| rules.expiry_of(name, floor.mark.format);
     let marks = idle
         .iter()
         .filter_map(|(name, floor)| Some((&**name, floor.mark.token, fate(name, floor)?)));
@@ -189,13 +189,13 @@ fn keep_leaps(
         }
         let highest = limit.highest_to_forget();
         idle.retain(|(name, floor)| {
-            Some(floor.mark.token) <= highest || fate(name, floor).is_none_or(|fate| !limit.counts_for(&fate))
+            Some(floor.mark.token) <= highest || fate(name, floor).is_none_or(|fate| !limit.applies_to(&fate))
         });
     }
     Ok(())
 }
 
-fn each_mark(keeper: &Keeper, prefix: &str, mut take: impl FnMut(String, Mark)) -> Result<(), StoreError> {
+fn each_mark(keeper: &Keeper, prefix: &str, mut take: impl FnMut(String, Mark)) -> Result<(), LedgerError> {
     let mut after = None;
     loop {
         let page = keeper.ledger.scan(prefix, after.as_deref(), PAGE)?;
@@ -207,22 +207,22 @@ fn each_mark(keeper: &Keeper, prefix: &str, mut take: impl FnMut(String, Mark)) 
     }
 }
 
-impl Group {
+impl SweepGroup {
     /// Looks at each mark. Returns those whose time is over, each with the floor that it needs.
-    fn look(&mut self, fences: &Fences, rules: &Forgetting) -> Vec<(Arc<str>, Floor)> {
+    fn poll(&mut self, fences: &FenceSet, rules: &ForgetPolicy) -> Vec<(Arc<str>, Floor)> {
         let (mut idle, raised_at_ms) = (Vec::new(), wall_ms());
-        self.marks.retain(|name, watched| {
-            let token = match fences.table.doze(fences.key(name), ActiveFence::is_idle) {
-                Usage::Absent => return false,
-                Usage::Used => {
-                    watched.looks = 1;
+        self.marks.retain(|name, tracked| {
+            let token = match fences.table.mark_idle(fences.key(name), ActiveFence::is_idle) {
+                FenceUsage::Absent => return false,
+                FenceUsage::Used => {
+                    tracked.polls = 1;
                     return true;
                 }
-                Usage::Idle(token) => token,
+                FenceUsage::Idle(token) => token,
             };
-            watched.looks = watched.looks.saturating_add(1);
-            if watched.looks > LOOKS
-                && let Some(fate) = rules.fate(name, watched.format)
+            tracked.polls = tracked.polls.saturating_add(1);
+            if tracked.polls > POLLS
+                && let Some(fate) = rules.expiry_of(name, tracked.format)
             {
                 let (pattern, format) = (fate.pattern.clone(), fate.format);
                 let mark = Mark {
@@ -240,9 +240,9 @@ impl Group {
     fn forget(
         &mut self,
         keeper: &Keeper,
-        rules: &Arc<Forgetting>,
+        rules: &Arc<ForgetPolicy>,
         mut idle: &[(Arc<str>, Floor)],
-    ) -> Result<(), StoreError> {
+    ) -> Result<(), LedgerError> {
         let mut arrived_before = 0;
         while !idle.is_empty() {
             let inbox = keeper.sweeper.inbox.lock();
@@ -259,7 +259,7 @@ impl Group {
                 .forget(&keeper.fences, &keeper.raises, batch)?
             {
                 self.marks.remove(&name);
-                keeper.note_forgotten(&name);
+                keeper.record_forgotten(&name);
             }
         }
         Ok(())
@@ -267,7 +267,7 @@ impl Group {
 }
 
 /// A mark goes after this many looks without a use. So it stays up to a quarter longer than `forget_after`.
-const LOOKS: u8 = 4;
+const POLLS: u8 = 4;
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 const BATCH_MIN: usize = 500;

@@ -5,28 +5,28 @@ use std::task::{Context, Waker};
 use super::doubts::LostSession;
 use super::*;
 use crate::base::TokenFormat;
-use crate::decide::fence::{Claim, Step};
-use crate::decide::proof::{Checker, Session};
+use crate::decide::fence::{Claim, FenceStep};
+use crate::decide::proof::{ClientProber, StoreSession};
 use crate::marks::ledger::memory::MemoryLedger;
-use crate::observe::events::Actor;
+use crate::observe::events::RaiseSource;
 
-const ASK: Ask<'static> = Ask {
+const CLAIM: FenceClaim<'static> = FenceClaim {
     name: "orders",
     claim: Claim::Token(Token(2)),
     format: TokenFormat::Integer,
     max_step: None,
 };
 
-/// Loses a session with one write to the resource of [`ASK`].
+/// Loses a session with one write to the resource of [`CLAIM`].
 fn lose_session(keeper: &Keeper, number: u64, until: Instant) {
-    let session = Session {
+    let session = StoreSession {
         upstream: "db".into(),
         identity: Some(number.to_string().into()),
     };
     keeper.doubts.add_lost(LostSession {
         number,
-        case: keeper.cases().open(session, until, Duration::ZERO),
-        doubts: vec![(keeper.fences.key(ASK.name), until)],
+        orphan: keeper.orphans().open(session, until, Duration::ZERO),
+        doubts: vec![(keeper.fences.key(CLAIM.name), until)],
         ends: vec![until],
         is_shared: false,
         has_settled: false,
@@ -34,23 +34,23 @@ fn lose_session(keeper: &Keeper, number: u64, until: Instant) {
 }
 
 #[test]
-fn a_raise_waits_for_the_new_holders_look_also_if_settle_after_ends_during_a_transition() {
+fn a_raise_waits_for_the_new_holders_probe_also_if_settle_after_ends_during_a_transition() {
     let ledger = Arc::new(MemoryLedger::new());
-    let keeper = Keeper::new(Marks::default(), ledger, Arc::default(), Duration::ZERO);
-    let new_holder = Checker::new(|_| true);
-    keeper.cases().checkers.add(&new_holder);
+    let keeper = Keeper::new(LoadedMarks::default(), ledger, Arc::default(), Duration::ZERO);
+    let new_holder = ClientProber::new(|_| true);
+    keeper.orphans().client_probers.add(&new_holder);
     let until = Instant::now() + Duration::from_millis(300);
     // With many sessions, the loop below spends nearly all its time in computing the wait.
     (0..500).for_each(|number| lose_session(&keeper, number, until));
 
     let wait_limit = WaitLimit::new(1);
-    let mut admission = keeper.admit(&[ASK], &wait_limit, true, Actor::Operator);
+    let mut admission = keeper.admit(&[CLAIM], &wait_limit, true, RaiseSource::Operator);
     let polled = admission.poll(&mut Context::from_waker(Waker::noop()));
     assert!(polled.is_pending());
-    let fence = keeper.fences.get(ASK.name).unwrap();
+    let fence = keeper.fences.get(CLAIM.name).unwrap();
     while Instant::now() <= until {
         keeper.advance(&fence);
     }
     keeper.advance(&fence);
-    assert_eq!(keeper.step_with_waiters(ASK.name), Some(Step::Draining));
+    assert_eq!(keeper.step_with_waiters(CLAIM.name), Some(FenceStep::Draining));
 }

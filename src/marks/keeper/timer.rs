@@ -9,35 +9,35 @@ use parking_lot::{Condvar, Mutex};
 
 use super::Keeper;
 use crate::base::{Clock, Moment};
-use crate::decide::fence::Key;
+use crate::decide::fence::ResourceKey;
 
 /// The moments that are still to come.
 #[derive(Debug)]
-pub struct Timer {
+pub struct FenceTimer {
     clock: Clock,
-    schedule: Mutex<Schedule>,
+    schedule: Mutex<TimerSchedule>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct Schedule {
+struct TimerSchedule {
     /// Fences by their moment. The number keeps entries of the same moment apart.
-    due: BTreeMap<(Moment, u64), Key>,
+    due: BTreeMap<(Moment, u64), ResourceKey>,
     next_number: u64,
     stopped: bool,
 }
 
-impl Timer {
-    /// A timer whose thread is not running yet; see [`Timer::start`].
-    pub fn new(clock: Clock) -> Timer {
-        Timer {
+impl FenceTimer {
+    /// A timer whose thread is not running yet; see [`FenceTimer::start`].
+    pub fn new(clock: Clock) -> FenceTimer {
+        FenceTimer {
             clock,
             schedule: Mutex::default(),
             changed: Condvar::new(),
         }
     }
 
-    /// Starts the thread of the timer of `keeper`. It ends with [`Timer::stop`] or with the keeper.
+    /// Starts the thread of the timer of `keeper`. It ends with [`FenceTimer::stop`] or with the keeper.
     pub fn start(keeper: &Arc<Keeper>) {
         let weak = Arc::downgrade(keeper);
         std::thread::Builder::new()
@@ -47,7 +47,7 @@ impl Timer {
     }
 
     /// Advances the fence of `key` at `at`.
-    pub fn at(&self, at: Moment, key: Key) {
+    pub fn at(&self, at: Moment, key: ResourceKey) {
         let mut schedule = self.schedule.lock();
         let number = schedule.next_number;
         schedule.next_number += 1;
@@ -63,25 +63,25 @@ impl Timer {
     }
 
     /// Waits for the next fence, but at most a second, so that the thread notices when the keeper is gone.
-    fn next(&self) -> Next {
+    fn next(&self) -> TimerEvent {
         let mut schedule = self.schedule.lock();
         if schedule.stopped {
-            return Next::Stopped;
+            return TimerEvent::Stopped;
         }
         let now = self.clock.now();
         let latest = now.plus(WAIT_MAX);
         let until = match schedule.due.first_entry() {
-            Some(first) if first.key().0 <= now => return Next::Due(first.remove()),
+            Some(first) if first.key().0 <= now => return TimerEvent::Due(first.remove()),
             Some(first) => first.key().0.min(latest),
             None => latest,
         };
         self.changed.wait_until(&mut schedule, self.clock.instant(until));
-        Next::Nothing
+        TimerEvent::Nothing
     }
 }
 
-enum Next {
-    Due(Key),
+enum TimerEvent {
+    Due(ResourceKey),
     Nothing,
     Stopped,
 }
@@ -94,19 +94,19 @@ fn run(keeper: &Weak<Keeper>) {
     let mut tidied_at = Moment::default();
     while let Some(keeper) = keeper.upgrade() {
         if keeper.clock.now().since(tidied_at) >= TIDY_AFTER {
-            keeper.close_cases();
+            keeper.close_orphans();
             keeper.leave_unused();
             tidied_at = keeper.clock.now();
         }
         match keeper.timer.next() {
-            Next::Due(key) => {
+            TimerEvent::Due(key) => {
                 // A fence that has left the table has nothing to continue.
                 if let Some(fence) = keeper.fences.at(key) {
                     keeper.advance(&fence);
                 }
             }
-            Next::Nothing => {}
-            Next::Stopped => return,
+            TimerEvent::Nothing => {}
+            TimerEvent::Stopped => return,
         }
     }
 }

@@ -9,47 +9,47 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-use super::ask::Ask;
+use super::claim::FenceClaim;
 use crate::base::{Token, TokenFormat};
 use crate::decide::fence::Claim;
-use crate::decide::rules::{Forgetting, NamePattern};
+use crate::decide::rules::{ForgetPolicy, NamePattern};
 
 /// The raises below each floor that the present rules can make.
 #[derive(Debug, Default)]
 pub(super) struct TokenOrder {
-    rules: ArcSwap<Forgetting>,
-    floors: Mutex<Vec<(NamePattern, TokenFormat, History)>>,
+    rules: ArcSwap<ForgetPolicy>,
+    floors: Mutex<Vec<(NamePattern, TokenFormat, TokenHistory)>>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct History {
-    highest: Seen,
+struct TokenHistory {
+    highest: SeenToken,
     /// An earlier `highest`, which becomes `old` when its time has passed.
-    ageing: Seen,
+    ageing: SeenToken,
     /// No holder should still have a token below this one.
     old: Token,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct SeenToken {
     token: Token,
     at: Instant,
 }
 
 impl TokenOrder {
-    pub(super) fn set_rules(&self, rules: &Arc<Forgetting>) {
+    pub(super) fn set_rules(&self, rules: &Arc<ForgetPolicy>) {
         self.rules.store(Arc::clone(rules));
         self.floors.lock().clear();
     }
 
     /// A client has raised a mark. Returns an earlier token that its token should have exceeded.
-    pub(super) fn note_raise(&self, ask: &Ask<'_>) -> Option<Token> {
-        let Claim::Token(token) = ask.claim else {
+    pub(super) fn record_raise(&self, fence_claim: &FenceClaim<'_>) -> Option<Token> {
+        let Claim::Token(token) = fence_claim.claim else {
             return None;
         };
         let rules = self.rules.load();
-        let fate = rules.fate(ask.name, ask.format)?;
-        let seen = Seen {
+        let fate = rules.expiry_of(fence_claim.name, fence_claim.format)?;
+        let seen = SeenToken {
             token,
             at: Instant::now(),
         };
@@ -58,24 +58,24 @@ impl TokenOrder {
         let Some((.., history)) =
             all.find(|(pattern, format, _)| pattern == fate.pattern && *format == fate.format)
         else {
-            floors.push((fate.pattern.clone(), fate.format, History::new(seen)));
+            floors.push((fate.pattern.clone(), fate.format, TokenHistory::new(seen)));
             return None;
         };
-        history.note(seen, fate.after / 4)
+        history.record(seen, fate.after / 4)
     }
 }
 
-impl History {
-    fn new(first: Seen) -> History {
-        History {
+impl TokenHistory {
+    fn new(first: SeenToken) -> TokenHistory {
+        TokenHistory {
             highest: first,
             ageing: first,
             old: Token(0),
         }
     }
 
-    fn note(&mut self, seen: Seen, old_after: Duration) -> Option<Token> {
-        let is_old = |earlier: Seen| seen.at.duration_since(earlier.at) >= old_after;
+    fn record(&mut self, seen: SeenToken, old_after: Duration) -> Option<Token> {
+        let is_old = |earlier: SeenToken| seen.at.duration_since(earlier.at) >= old_after;
         if let Some(earlier) = [self.highest, self.ageing]
             .into_iter()
             .find(|earlier| is_old(*earlier))
@@ -92,7 +92,7 @@ impl History {
             return None;
         }
         // Tokens that went back once, as after a restore, get one warning.
-        *self = History::new(seen);
+        *self = TokenHistory::new(seen);
         Some(highest)
     }
 }
@@ -101,17 +101,17 @@ const FIRST_OF_A_COUNTER: Token = Token(1);
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, History, Instant, Seen, Token};
+    use super::{Duration, Instant, SeenToken, Token, TokenHistory};
 
     /// The tokens that get a warning. Each comes at its minute.
     fn warned(raises: &[(u64, u128)]) -> Vec<u128> {
         let start = Instant::now();
-        let mut all = raises.iter().map(|&(minute, token)| Seen {
+        let mut all = raises.iter().map(|&(minute, token)| SeenToken {
             token: Token(token),
             at: start + Duration::from_mins(minute),
         });
-        let mut history = History::new(all.next().unwrap());
-        let warned = all.filter(|seen| history.note(*seen, Duration::from_mins(15)).is_some());
+        let mut history = TokenHistory::new(all.next().unwrap());
+        let warned = all.filter(|seen| history.record(*seen, Duration::from_mins(15)).is_some());
         warned.map(|seen| seen.token.0).collect()
     }
 

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::active::{self, ActiveFence};
-use super::effects::Deferred;
-use super::raises::Source;
+use super::effects::DeferredEffects;
+use super::raises::TokenOrigin;
 use super::{Fence, Keeper};
 use crate::base::{Moment, Token, TokenFormat};
-use crate::decide::fence::Key;
-use crate::decide::proof::Wait;
-use crate::decide::resource::{ResourceContext, ResourceEvent, Transition};
+use crate::decide::fence::ResourceKey;
+use crate::decide::proof::RaiseWait;
+use crate::decide::resource::{ResourceContext, ResourceEvent, ResourceTransition};
 
 impl Keeper {
     /// Lets a fence go on, if it can: its timer has ended, or the last flight that it waited for.
@@ -18,11 +18,11 @@ impl Keeper {
     }
 
     /// Gives an event to a fence, unless that is at rest. The caller holds no lock.
-    pub(super) fn transition(self: &Arc<Self>, fence: &Fence<'_>, event: ResourceEvent<Source>) {
+    pub(super) fn transition(self: &Arc<Self>, fence: &Fence<'_>, event: ResourceEvent<TokenOrigin>) {
         let mut slot = fence.active();
         let Some(active) = slot.as_deref_mut() else { return };
         let deferred = self.handle(fence, active, event);
-        active::rest(&mut slot);
+        active::drop_if_idle(&mut slot);
         drop(slot);
         self.carry_out(fence, deferred);
     }
@@ -32,10 +32,10 @@ impl Keeper {
         &self,
         fence: &Fence<'_>,
         active: &mut ActiveFence,
-        event: ResourceEvent<Source>,
-    ) -> Deferred {
+        event: ResourceEvent<TokenOrigin>,
+    ) -> DeferredEffects {
         let context = KeeperContext::new(self, fence, active.name.as_deref());
-        let transition = Transition::new(&mut active.machine, &fence.door, context);
+        let transition = ResourceTransition::new(&mut active.machine, &fence.door, context);
         let effects = transition.handle(event, self.clock.now());
         self.defer(fence, active, effects)
     }
@@ -44,7 +44,7 @@ impl Keeper {
 /// What the keeper knows about one resource. Its methods run under the fence's lock.
 pub(super) struct KeeperContext<'a> {
     keeper: &'a Keeper,
-    key: Key,
+    key: ResourceKey,
     name: Option<&'a str>,
 }
 
@@ -69,32 +69,32 @@ impl ResourceContext for KeeperContext<'_> {
         self.keeper.fences.floor_over(self.name(), format)
     }
 
-    fn hold(&self, token: Option<Token>, now: Moment) -> Moment {
+    fn not_before(&self, token: Option<Token>, now: Moment) -> Moment {
         let Keeper { doubts, clock, .. } = self.keeper;
         if self.waits_for_rename(token) {
             return Moment::NEVER;
         }
         match doubts.wait_of_change(self.key, self.name(), clock.instant(now)) {
-            Wait::Over | Wait::Unchecked => Moment::default(),
-            Wait::Until(until) => clock.moment(until),
-            Wait::Proof => Moment::NEVER,
+            RaiseWait::Over | RaiseWait::Unchecked => Moment::default(),
+            RaiseWait::Until(until) => clock.moment(until),
+            RaiseWait::Proof => Moment::NEVER,
         }
     }
 
     fn waits_for_rename(&self, token: Option<Token>) -> bool {
-        self.keeper.renames.holds_raise(self.name(), token)
+        self.keeper.renames.blocks_raise(self.name(), token)
     }
 
     fn waits_for_old_writes(&self, token: Token) -> bool {
-        self.keeper.renames.holds_request(self.name(), token)
+        self.keeper.renames.blocks_request(self.name(), token)
     }
 
     fn has_lost_session(&self, now: Moment) -> bool {
         let Keeper { doubts, clock, .. } = self.keeper;
-        doubts.is_held_at(self.key, clock.instant(now))
+        doubts.is_blocked_at(self.key, clock.instant(now))
     }
 
-    fn prefers_brief_use(&self, format: TokenFormat) -> bool {
-        self.keeper.prefers_brief_use(self.name(), format)
+    fn prefers_eager_release(&self, format: TokenFormat) -> bool {
+        self.keeper.prefers_eager_release(self.name(), format)
     }
 }

@@ -10,7 +10,7 @@ use crate::base::per_thread::PerThread;
 
 /// The kinds of work.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Work {
+pub(crate) enum WorkKind {
     /// The flight of a write that ends by itself.
     Write,
     /// The flight of a session that moves bytes.
@@ -23,23 +23,23 @@ pub(crate) enum Work {
     Request,
 }
 
-impl Work {
+impl WorkKind {
     /// The kinds that are writes in flight.
-    pub(super) const WRITES: [Work; 3] = [Work::Write, Work::SessionWrite, Work::IdleWrite];
-    const KINDS: usize = Work::Request as usize + 1;
+    pub(super) const WRITES: [WorkKind; 3] = [WorkKind::Write, WorkKind::SessionWrite, WorkKind::IdleWrite];
+    const KINDS: usize = WorkKind::Request as usize + 1;
 }
 
 /// Where one piece of work is counted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Counted {
-    pub(super) work: Work,
+pub(super) struct WorkTicket {
+    pub(super) work: WorkKind,
     round: u8,
 }
 
 /// For each kind and round, two counts that only grow: the work that has begun, and the work that has ended.
 #[derive(Debug, Default)]
 pub(crate) struct WorkCounter {
-    places: PerThread<[[Counts; 2]; Work::KINDS]>,
+    slots: PerThread<[[WorkCounts; 2]; WorkKind::KINDS]>,
     /// The present round: 0 or 1.
     round: AtomicU8,
     /// Set at the end of a stop: no write passes its commit point any more.
@@ -48,56 +48,56 @@ pub(crate) struct WorkCounter {
 
 /// The counts of one thread.
 #[derive(Debug, Default)]
-struct Counts {
+struct WorkCounts {
     begun: AtomicU64,
     ended: AtomicU64,
 }
 
 /// Work without a flight of its own. A stop sees it until this value is dropped.
 #[derive(Debug)]
-pub(crate) struct Busy<'k> {
+pub(crate) struct WorkGuard<'k> {
     counter: &'k WorkCounter,
-    counted: Counted,
+    ticket: WorkTicket,
 }
 
-impl Drop for Busy<'_> {
+impl Drop for WorkGuard<'_> {
     #[inline]
     fn drop(&mut self) {
-        self.counter.end(self.counted);
+        self.counter.end(self.ticket);
     }
 }
 
 impl WorkCounter {
     #[inline]
-    pub(super) fn begin(&self, work: Work) -> Counted {
+    pub(super) fn begin(&self, work: WorkKind) -> WorkTicket {
         // Work that reads an old number is only waited for in another round.
         let round = self.round.load(Ordering::Relaxed);
-        let counted = Counted { work, round };
+        let ticket = WorkTicket { work, round };
         // SeqCst: see `seal`.
-        self.mine(counted).begun.fetch_add(1, Ordering::SeqCst);
-        counted
+        self.local_counts(ticket).begun.fetch_add(1, Ordering::SeqCst);
+        ticket
     }
 
     /// Ends work that has begun on any thread.
     #[inline]
-    pub(super) fn end(&self, counted: Counted) {
+    pub(super) fn end(&self, ticket: WorkTicket) {
         // Pairs with the load in `count_in`: a thread that sees this end also sees its begin.
-        self.mine(counted).ended.fetch_add(1, Ordering::AcqRel);
+        self.local_counts(ticket).ended.fetch_add(1, Ordering::AcqRel);
     }
 
     #[inline(always)]
-    fn mine(&self, counted: Counted) -> &Counts {
-        &self.places.mine()[counted.work as usize][usize::from(counted.round & 1)]
+    fn local_counts(&self, ticket: WorkTicket) -> &WorkCounts {
+        &self.slots.mine()[ticket.work as usize][usize::from(ticket.round & 1)]
     }
 
     /// How much work of these kinds has begun and not ended. While work begins and ends, the number may be
     /// too high, but never too low: 0 means that none is left.
-    pub(super) fn count(&self, kinds: &[Work]) -> u64 {
+    pub(super) fn count(&self, kinds: &[WorkKind]) -> u64 {
         self.count_in(kinds, &[0, 1])
     }
 
     /// The same for the round before the present one.
-    fn count_earlier(&self, kinds: &[Work]) -> u64 {
+    fn count_earlier(&self, kinds: &[WorkKind]) -> u64 {
         self.count_in(kinds, &[usize::from(self.round.load(Ordering::Relaxed) ^ 1)])
     }
 
@@ -108,15 +108,15 @@ impl WorkCounter {
 
     /// Counts work of this kind.
     #[inline]
-    pub(crate) fn busy(&self, work: Work) -> Busy<'_> {
-        Busy {
+    pub(crate) fn busy(&self, work: WorkKind) -> WorkGuard<'_> {
+        WorkGuard {
             counter: self,
-            counted: self.begin(work),
+            ticket: self.begin(work),
         }
     }
 
     /// Whether work of these kinds is under way that began before the last [`WorkCounter::next_round`].
-    pub(crate) fn has_earlier(&self, kinds: &[Work]) -> bool {
+    pub(crate) fn has_earlier(&self, kinds: &[WorkKind]) -> bool {
         self.count_earlier(kinds) > 0
     }
 
@@ -132,10 +132,10 @@ impl WorkCounter {
         self.sealed.swap(true, Ordering::SeqCst)
     }
 
-    fn count_in(&self, kinds: &[Work], rounds: &[usize]) -> u64 {
-        let sum = |of: fn(&Counts) -> &AtomicU64| {
-            let places = self.places.iter();
-            let of_kinds = places.flat_map(|place| kinds.iter().map(|work| &place[*work as usize]));
+    fn count_in(&self, kinds: &[WorkKind], rounds: &[usize]) -> u64 {
+        let sum = |of: fn(&WorkCounts) -> &AtomicU64| {
+            let slots = self.slots.iter();
+            let of_kinds = slots.flat_map(|slot| kinds.iter().map(|work| &slot[*work as usize]));
             let counts = of_kinds.flat_map(|both| rounds.iter().map(|round| &both[*round]));
             counts.fold(0u64, |sum, counts| {
                 sum.wrapping_add(of(counts).load(Ordering::SeqCst))
@@ -151,25 +151,25 @@ impl WorkCounter {
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    use super::{Counted, Work, WorkCounter};
+    use super::{WorkCounter, WorkKind, WorkTicket};
 
     /// At least as many as a counter has.
     const PLACES: usize = 64;
-    const FIRST: Counted = Counted {
-        work: Work::Write,
+    const FIRST: WorkTicket = WorkTicket {
+        work: WorkKind::Write,
         round: 0,
     };
 
     #[test]
     fn the_earlier_round_ends_while_new_work_begins() {
         let counter = WorkCounter::default();
-        let (old, request) = (counter.begin(Work::Write), counter.begin(Work::Request));
+        let (old, request) = (counter.begin(WorkKind::Write), counter.begin(WorkKind::Request));
         counter.next_round();
-        counter.begin(Work::Write);
-        assert_eq!(counter.count_earlier(&Work::WRITES), 1);
+        counter.begin(WorkKind::Write);
+        assert_eq!(counter.count_earlier(&WorkKind::WRITES), 1);
         counter.end(old);
-        assert_eq!(counter.count_earlier(&Work::WRITES), 0);
-        assert_eq!(counter.count(&Work::WRITES), 1);
+        assert_eq!(counter.count_earlier(&WorkKind::WRITES), 0);
+        assert_eq!(counter.count(&WorkKind::WRITES), 1);
         assert_eq!(counter.count_earlier(&[request.work]), 1);
     }
 
@@ -178,32 +178,32 @@ mod tests {
         let counter = WorkCounter::default();
         std::thread::scope(|scope| {
             for _ in 0..2 * PLACES {
-                scope.spawn(|| (0..100).for_each(|_| assert_eq!(counter.begin(Work::Write), FIRST)));
+                scope.spawn(|| (0..100).for_each(|_| assert_eq!(counter.begin(WorkKind::Write), FIRST)));
             }
         });
-        assert_eq!(counter.count(&Work::WRITES), 200 * PLACES as u64);
+        assert_eq!(counter.count(&WorkKind::WRITES), 200 * PLACES as u64);
         (0..200 * PLACES).for_each(|_| counter.end(FIRST));
-        assert_eq!(counter.count(&Work::WRITES), 0);
+        assert_eq!(counter.count(&WorkKind::WRITES), 0);
     }
 
     #[test]
     fn a_long_write_is_always_counted_while_others_begin_and_end() {
         let counter = WorkCounter::default();
         let over = AtomicBool::new(false);
-        counter.begin(Work::Write);
+        counter.begin(WorkKind::Write);
         std::thread::scope(|scope| {
             for _ in 0..2 {
                 scope.spawn(|| {
                     while !over.load(Ordering::Relaxed) {
-                        counter.end(counter.begin(Work::Write));
+                        counter.end(counter.begin(WorkKind::Write));
                     }
                 });
             }
             for _ in 0..20_000 {
-                assert!(counter.count(&Work::WRITES) >= 1);
+                assert!(counter.count(&WorkKind::WRITES) >= 1);
             }
             over.store(true, Ordering::Relaxed);
         });
-        assert_eq!(counter.count(&Work::WRITES), 1);
+        assert_eq!(counter.count(&WorkKind::WRITES), 1);
     }
 }

@@ -5,20 +5,20 @@
 //! a file that lacks the latest acknowledged commit is an error at the start, and the error says what to do.
 //! It also never acknowledges a change that the next start would not find, because the files were moved away.
 
+mod compaction;
+mod database;
 mod disk;
 mod error;
 mod folder;
-mod footprint;
 mod inbox;
 mod journal;
 mod journal_state;
+mod journaling;
+mod linger;
 mod offline;
 mod overlay;
-mod pace;
 mod record;
-mod recording;
-mod slack;
-mod store;
+mod recovery_record;
 mod writer;
 
 use std::path::Path;
@@ -30,38 +30,40 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 
+use self::compaction::CompactionPolicy;
+use self::database::{FailedCommit, MarksDatabase};
 pub use self::disk::VERSION as FORMAT;
-use self::disk::{Disk, Marker};
-use self::error::FileError;
-pub use self::error::OpenError;
-use self::folder::Folder;
-use self::inbox::{Cover, Inbox};
-use self::journal_state::{JournalState, Note};
-pub use self::offline::Offline;
-use self::pace::Pace;
-use self::record::Head;
-use self::slack::Slack;
-use self::store::{Store, Unfinished};
-use self::writer::{Job, Shared, Writer};
-use super::gathering::Gathering;
+use self::disk::{MarksFile, PageMarker};
+pub use self::error::FileOpenError;
+use self::error::MarksFileError;
+use self::folder::LockedFolder;
+use self::inbox::{CrashCover, JournalInbox};
+use self::journal_state::{JournalEvent, JournalState};
+use self::linger::CommitLinger;
+pub use self::offline::OfflineLedger;
+use self::record::HeadRecord;
+use self::writer::{FileJob, FileLedgerShared, FileWriter};
+use super::submit_barrier::SubmitBarrier;
 use super::{
-    AuditEntry, Change, Done, FloorChange, Floors, Footprint, Found, Ledger, Mark, NamedMarks, Presence,
-    StoreError, ms_up,
+    AuditEntry, CommitCallback, FloorChange, Floors, Ledger, LedgerError, Mark, MarkChange, NamedMarks,
+    RecoveryRecord, RunMarker, UsageTracking, ceil_millis,
 };
 use crate::decide::owner::take_over;
-use crate::decide::proof::Leftovers;
+use crate::decide::proof::UncleanRunRecord;
+#[doc(hidden)]
+pub use crate::released::names::marks::ledger::file::*;
 
 /// Marks in a folder. If it is dropped without [`Ledger::close`], it commits what is queued, and the next
 /// start takes that for an unclean stop.
 pub struct FileLedger {
-    shared: Arc<Shared>,
-    jobs: Sender<Job>,
+    shared: Arc<FileLedgerShared>,
+    jobs: Sender<FileJob>,
     writer: Option<JoinHandle<()>>,
     /// Whether this run had its marker when it began.
     was_marked: bool,
     /// The floors at the start.
     floors: Floors,
-    left: Mutex<Option<Leftovers>>,
+    leftovers: Mutex<Option<UncleanRunRecord>>,
 }
 
 impl FileLedger {
@@ -78,13 +80,13 @@ impl FileLedger {
     /// that, all resources wait.
     ///
     /// # Errors
-    /// [`OpenError`]: another instance uses the folder, or the store can't be trusted.
+    /// [`FileOpenError`]: another instance uses the folder, or the store can't be trusted.
     pub fn open(
         path: &Path,
         settle_after: Duration,
         on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
         on_mark: &mut dyn FnMut(&str, Mark),
-    ) -> Result<(FileLedger, Found), OpenError> {
+    ) -> Result<(FileLedger, RunMarker), FileOpenError> {
         FileLedger::open_as(false, path, settle_after, on_commit, on_mark)
     }
 
@@ -96,73 +98,76 @@ impl FileLedger {
         settle_after: Duration,
         on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
         on_mark: &mut dyn FnMut(&str, Mark),
-    ) -> Result<(FileLedger, Found), OpenError> {
-        let folder = Folder::claim(path)?;
+    ) -> Result<(FileLedger, RunMarker), FileOpenError> {
+        let folder = LockedFolder::lock(path)?;
         let file = folder.marks();
         make_if_never_made(&folder)?;
         let (writer, found, floors) = begin(folder, is_for_keeper, settle_after, on_commit, on_mark)
-            .map_err(|trouble| trouble.at(&file))?;
+            .map_err(|error| error.into_open_error(&file))?;
         writer
             .folder
-            .stands(&writer.disk)
-            .map_err(|trouble| trouble.at(path))?;
+            .check_in_place(&writer.disk)
+            .map_err(|error| error.into_open_error(path))?;
         let shared = writer.shared.clone();
-        let left = Mutex::new(writer.journal.left().cloned());
-        let (jobs, coming) = channel();
+        let leftovers = Mutex::new(writer.journal.leftovers().cloned());
+        let (jobs, queue) = channel();
         let writer = std::thread::Builder::new()
             .name("ledger".into())
-            .spawn(move || writer.run(&coming))
-            .map_err(|e| FileError::from_read("start its thread", &e).at(&file))?;
+            .spawn(move || writer.run(&queue))
+            .map_err(|e| MarksFileError::from_read("start its thread", &e).into_open_error(&file))?;
         let ledger = FileLedger {
             was_marked: shared.marked.load(Ordering::Acquire),
             shared,
             jobs,
             floors,
-            left,
+            leftovers,
             writer: Some(writer),
         };
         Ok((ledger, found))
     }
 
-    fn ask(&self, job: impl FnOnce(SyncSender<Result<(), StoreError>>) -> Job) -> Result<(), StoreError> {
-        let (reply, answer) = sync_channel(1);
+    fn request(
+        &self,
+        job: impl FnOnce(SyncSender<Result<(), LedgerError>>) -> FileJob,
+    ) -> Result<(), LedgerError> {
+        let (reply, response) = sync_channel(1);
         let _ = self.jobs.send(job(reply));
-        answer.recv().unwrap_or(Err(StoreError::Closed))
+        response.recv().unwrap_or(Err(LedgerError::Closed))
     }
 }
 
 impl Ledger for FileLedger {
-    fn submit(&self, change: Change, done: Done) {
+    fn submit(&self, change: MarkChange, done: CommitCallback) {
         // Fails only if the thread has panicked. Then nothing is known of the change, and it gets no answer.
-        let _ = self.jobs.send(Job::Change(change, done));
-        self.shared.pace.note_change();
+        let _ = self.jobs.send(FileJob::Change(change, done));
+        self.shared.linger.record_change();
     }
 
     fn floors(&self) -> Floors {
         self.floors.clone()
     }
 
-    fn change_floors(&self, change: FloorChange, done: Done) {
-        let _ = self.jobs.send(Job::Floors(change, done));
+    fn change_floors(&self, change: FloorChange, done: CommitCallback) {
+        let _ = self.jobs.send(FileJob::Floors(change, done));
     }
 
-    fn scan(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<NamedMarks, StoreError> {
+    fn scan(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<NamedMarks, LedgerError> {
         self.shared.read(|store| store.scan(prefix, after, limit))
     }
 
     fn together(&self, submit: &mut dyn FnMut()) {
-        self.shared.gathering.during(submit);
+        self.shared.submit_barrier.during(submit);
     }
 
-    fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
+    fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, LedgerError> {
         self.shared.read(|store| store.audit_trail(limit))
     }
 
-    fn footprint(&self) -> Footprint<'_> {
+    fn footprint(&self) -> RecoveryRecord<'_> {
         self.begin_record();
-        Footprint {
+        RecoveryRecord {
             sessions: Some(self),
-            presence: Presence::Alone(self),
+            usage_tracking: UsageTracking::Alone(self),
             raises: None,
         }
     }
@@ -181,18 +186,18 @@ impl Ledger for FileLedger {
         self.shared.marked.load(Ordering::Acquire)
     }
 
-    fn note_settle_after(&self, settle_after: Duration) -> Result<(), StoreError> {
-        self.ask(|reply| Job::Settle(settle_after, reply))
+    fn note_settle_after(&self, settle_after: Duration) -> Result<(), LedgerError> {
+        self.request(|reply| FileJob::Settle(settle_after, reply))
     }
 
-    fn close(&self, clean: bool) -> Result<(), StoreError> {
-        self.ask(|reply| Job::Close(clean, reply))
+    fn close(&self, clean: bool) -> Result<(), LedgerError> {
+        self.request(|reply| FileJob::Close(clean, reply))
     }
 }
 
 impl Drop for FileLedger {
     fn drop(&mut self) {
-        let _ = self.jobs.send(Job::Stop);
+        let _ = self.jobs.send(FileJob::Stop);
         if let Some(writer) = self.writer.take() {
             let _ = writer.join();
         }
@@ -200,129 +205,130 @@ impl Drop for FileLedger {
 }
 
 /// Makes the first store of a folder. It has another name until it is complete.
-fn make_if_never_made(folder: &Folder) -> Result<(), OpenError> {
+fn make_if_never_made(folder: &LockedFolder) -> Result<(), FileOpenError> {
     if folder.holds_marks()? {
         return Ok(());
     }
     let unfinished = folder.unfinished();
-    Store::create(&unfinished, &Head::default().marked(Found::default()))
-        .and_then(Store::close)
-        .map_err(|trouble| trouble.at(&unfinished))?;
+    MarksDatabase::create(&unfinished, &HeadRecord::default().marked(RunMarker::default()))
+        .and_then(MarksDatabase::close)
+        .map_err(|error| error.into_open_error(&unfinished))?;
     folder
         .replace()
         .and_then(|()| folder.sync())
-        .map_err(|e| FileError::from_write("put it in place", &e).at(&folder.marks()))
+        .map_err(|e| MarksFileError::from_write("put it in place", &e).into_open_error(&folder.marks()))
 }
 
 /// Opens and verifies the store, and begins a run. The run's marker is durable before anything else happens.
 /// Also tells how the last run has ended, and gives the floors.
 fn begin(
-    mut folder: Folder,
+    mut folder: LockedFolder,
     is_for_keeper: bool,
     settle_after: Duration,
     on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
     on_mark: &mut dyn FnMut(&str, Mark),
-) -> Result<(Writer, Found, Floors), FileError> {
+) -> Result<(FileWriter, RunMarker, Floors), MarksFileError> {
     let file = folder.marks();
-    let (store, head, no_room) = match Store::open(&file, on_mark) {
+    let (store, head, no_room) = match MarksDatabase::open(&file, on_mark) {
         Ok((store, head)) => {
-            folder.sign()?;
+            folder.mark_initialised()?;
             (store, head, None)
         }
-        Err(full @ FileError::Full(_)) => {
+        Err(full @ MarksFileError::Full(_)) => {
             // The last run has left something to repair, and there is no room for the repair either.
-            let (store, head) = Store::look(Disk::open(&file)?, on_mark)?;
+            let (store, head) = MarksDatabase::open_read_only(MarksFile::open(&file)?, on_mark)?;
             (store, head, Some(full))
         }
-        Err(trouble) => return Err(trouble),
+        Err(error) => return Err(error),
     };
-    let (found, floors) = (store.left(&head)?, store.floors(&head)?);
+    let (found, floors) = (store.last_run_marker(&head)?, store.floors(&head)?);
     let marker = take_over(Some(found), settle_after).marker;
     let now = Instant::now();
     let mut journal = JournalState::new(
-        (!found.clean || head.journal.is_some()).then(|| store.journal(&head, folder.vouches())),
+        (!found.clean || head.journal.is_some()).then(|| store.journal(&head, folder.has_journal_flag())),
         now,
     );
     if is_for_keeper {
-        journal.take(Note::Begin, now);
+        journal.apply(JournalEvent::Begin, now);
     }
     let begun = match no_room {
         None => write_marker(&mut folder, &store, &head.marked(marker), &mut journal),
-        Some(trouble) => Err(Unfinished {
-            trouble,
+        Some(error) => Err(FailedCommit {
+            error,
             attempted: None,
         }),
     };
-    let mut writer = Writer {
+    let mut writer = FileWriter {
         disk: store.disk(),
-        shared: Arc::new(Shared {
+        shared: Arc::new(FileLedgerShared {
             store: RwLock::new(Ok(store)),
             marked: AtomicBool::new(true),
-            gathering: Gathering::default(),
-            pace: Pace::default(),
+            submit_barrier: SubmitBarrier::default(),
+            linger: CommitLinger::default(),
             failing: AtomicBool::new(false),
-            inbox: Inbox::default(),
+            inbox: JournalInbox::default(),
         }),
         folder,
         head,
         marker,
-        down: None,
+        outage: None,
         witness_pending: false,
-        slack: Slack::default(),
+        compaction: CompactionPolicy::default(),
         journal,
-        notes_due: None,
+        events_due: None,
         is_revoked: false,
         on_commit,
     };
     match begun {
         Ok(head) => writer.head = head,
-        Err(full) if matches!(full.trouble, FileError::Full(_)) => begin_without_room(&mut writer, full)?,
-        Err(unfinished) => return Err(unfinished.trouble),
+        Err(full) if matches!(full.error, MarksFileError::Full(_)) => begin_without_room(&mut writer, full)?,
+        Err(unfinished) => return Err(unfinished.error),
     }
     Ok((writer, found, floors))
 }
 
 fn write_marker(
-    folder: &mut Folder,
-    store: &Store,
-    head: &Head,
+    folder: &mut LockedFolder,
+    store: &MarksDatabase,
+    head: &HeadRecord,
     journal: &mut JournalState,
-) -> Result<Head, Unfinished> {
+) -> Result<HeadRecord, FailedCommit> {
     let head = store.commit(head, std::iter::empty(), None, &journal.edit(Instant::now()))?;
     let disk = store.disk();
     let declared = writer::declare(folder, &disk, &head, journal.has_begun());
     // Carries the witness of this commit to the disk.
-    Unfinished::after(head, declared.and_then(|()| disk.sync()))
+    FailedCommit::after(head, declared.and_then(|()| disk.sync()))
 }
 
 /// Begins a run while the disk is full. The marks can be read, and the file has a place for the marker that
 /// needs no new room. If even that can't be written, nothing that is fenced may be sent, because the next
 /// start would not notice a crash.
-fn begin_without_room(writer: &mut Writer, full: Unfinished) -> Result<(), FileError> {
-    let trouble = full.trouble.clone();
-    let marker = Marker {
+fn begin_without_room(writer: &mut FileWriter, full: FailedCommit) -> Result<(), MarksFileError> {
+    let error = full.error.clone();
+    let marker = PageMarker {
         sequence: full.attempted.as_deref().unwrap_or(&writer.head).sequence,
-        settle_ms: ms_up(writer.marker.settle_after),
+        settle_ms: ceil_millis(writer.marker.settle_after),
     };
-    // Set before `go_down`, which would log a failed commit otherwise.
+    // Set before `close_after_failure`, which would log a failed commit otherwise.
     writer.shared.failing.store(true, Ordering::Relaxed);
-    writer.go_down(full);
-    let disk = writer.disk.again()?;
+    writer.close_after_failure(full);
+    let disk = writer.disk.without_fault()?;
     // If the last run has ended uncleanly with the same wait or a longer one, its marker is enough. But the
     // journal must not count any more, because it won't have this run's uses.
     let is_enough = !writer.head.clean && writer.head.settle_ms >= marker.settle_ms;
-    let is_marked = is_enough && writer.folder.retract().is_ok() || disk.mark_unclean(marker).is_ok();
-    writer.disk = disk.again()?;
+    let is_marked =
+        is_enough && writer.folder.clear_journal_flag().is_ok() || disk.mark_unclean(marker).is_ok();
+    writer.disk = disk.without_fault()?;
     writer.is_revoked = is_marked;
-    writer.journal.has_failed(Instant::now());
+    writer.journal.record_failure(Instant::now());
     if is_marked {
-        writer.shared.inbox.pending.lock().cover = Cover::Everything;
+        writer.shared.inbox.pending.lock().cover = CrashCover::Everything;
     }
     writer.shared.marked.store(is_marked, Ordering::Release);
     if is_marked {
-        tracing::error!(%trouble, "the disk of the marks is full: new holders get 503 until there is room");
+        tracing::error!(trouble = %error, "the disk of the marks is full: new holders get 503 until there is room");
     } else {
-        tracing::error!(%trouble, "the marks can't be written at all: only reads are forwarded until it can");
+        tracing::error!(trouble = %error, "the marks can't be written at all: only reads are forwarded until it can");
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::{Audit, Mark};
+use super::{Mark, ResetAudit};
 use crate::base::{Token, TokenFormat};
 use crate::decide::rules::NamePattern;
 
@@ -16,7 +16,7 @@ pub(crate) struct Floor {
 
 impl Floor {
     /// Floors are told apart and sorted by this.
-    pub(crate) fn place(&self) -> (&str, &'static str) {
+    pub(crate) fn sort_key(&self) -> (&str, &'static str) {
         (self.pattern.as_str(), self.mark.format.as_str())
     }
 
@@ -40,20 +40,20 @@ impl Floors {
     }
 
     /// The highest floor that counts for this resource. As with marks, `integer` and `hex` are one kind.
-    pub(crate) fn over(&self, resource: &str, format: TokenFormat) -> Option<&Floor> {
+    pub(crate) fn floor_for(&self, resource: &str, format: TokenFormat) -> Option<&Floor> {
         let counts = |floor: &&Floor| floor.mark.format.same_kind(format) && floor.pattern.fits(resource);
         self.0.iter().filter(counts).max_by_key(|floor| floor.mark.token)
     }
 
     /// The floor with the same pattern and format.
-    pub(crate) fn like(&self, floor: &Floor) -> Option<&Floor> {
+    pub(crate) fn with_same_key(&self, floor: &Floor) -> Option<&Floor> {
         self.find(floor).ok().map(|at| &self.0[at])
     }
 
     /// Adds a floor, or raises the one in its place. False if that one is high enough.
     pub(crate) fn raise(&mut self, floor: &Floor) -> bool {
         let rises = self
-            .like(floor)
+            .with_same_key(floor)
             .is_none_or(|held| held.mark.token < floor.mark.token);
         if rises {
             self.set(floor);
@@ -69,11 +69,11 @@ impl Floors {
     }
 
     fn find(&self, floor: &Floor) -> Result<usize, usize> {
-        self.0.binary_search_by_key(&floor.place(), Floor::place)
+        self.0.binary_search_by_key(&floor.sort_key(), Floor::sort_key)
     }
 
     /// These floors after a change.
-    pub(crate) fn after(&self, change: &FloorChange) -> Floors {
+    pub(crate) fn with_change(&self, change: &FloorChange) -> Floors {
         let mut next = self.clone();
         for floor in change.floors.all() {
             match change.reset {
@@ -93,7 +93,7 @@ pub struct FloorChange {
     /// The marks to delete, each only if it still has this token. `floors` covers them all.
     pub(crate) marks: Vec<(Arc<str>, Token)>,
     /// An operator sets the one floor, also to a lower token. The audit trail records that.
-    pub(crate) reset: Option<Audit>,
+    pub(crate) reset: Option<ResetAudit>,
 }
 
 impl FloorChange {
@@ -106,7 +106,7 @@ impl FloorChange {
     }
 
     /// What the audit trail gets, if anything.
-    pub(super) fn record(&self) -> Option<(String, &Mark, &Audit)> {
+    pub(super) fn audit_record(&self) -> Option<(String, &Mark, &ResetAudit)> {
         let (floor, audit) = self.floors.0.first().zip(self.reset.as_ref())?;
         Some((floor.audit_name(), &floor.mark, audit))
     }

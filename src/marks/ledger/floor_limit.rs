@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::{Floors, Mark};
 use crate::base::{Token, TokenFormat};
-use crate::decide::rules::{Expiry, NamePattern};
+use crate::decide::rules::{MarkExpiry, NamePattern};
 use crate::observe::paced;
 
 /// The idle marks of one floor whose rules have `max_step`.
@@ -28,15 +28,15 @@ pub(crate) struct FloorLimit {
 impl FloorLimit {
     /// One for each floor that limits some of these marks.
     pub(crate) fn all_for<'a>(
-        idle: impl Iterator<Item = (&'a str, Token, Expiry<'a>)>,
+        idle: impl Iterator<Item = (&'a str, Token, MarkExpiry<'a>)>,
         floors: &Floors,
     ) -> Vec<FloorLimit> {
         let mut limits: Vec<FloorLimit> = Vec::new();
         for (name, token, expiry) in idle {
             let Some(max_step) = expiry.max_step else { continue };
-            let floor = floors.over(name, expiry.format).map(|floor| floor.mark);
+            let floor = floors.floor_for(name, expiry.format).map(|floor| floor.mark);
             let floor = floor.filter(|floor| floor.token > Token(0));
-            match limits.iter_mut().find(|limit| limit.counts_for(&expiry)) {
+            match limits.iter_mut().find(|limit| limit.applies_to(&expiry)) {
                 Some(limit) => limit.add(name, token, floor),
                 None => limits.push(FloorLimit {
                     pattern: expiry.pattern.clone(),
@@ -61,7 +61,7 @@ impl FloorLimit {
         }
     }
 
-    pub(crate) fn counts_for(&self, expiry: &Expiry<'_>) -> bool {
+    pub(crate) fn applies_to(&self, expiry: &MarkExpiry<'_>) -> bool {
         (expiry.pattern, expiry.format, expiry.max_step) == (&self.pattern, self.format, Some(self.max_step))
     }
 
@@ -74,7 +74,7 @@ impl FloorLimit {
         if !mark.format.same_kind(self.format) || !self.pattern.fits(name) {
             return;
         }
-        self.latest.note(mark);
+        self.latest.record(mark);
         let may_have_climbed = |floor: Mark| {
             floor.raised_at_ms < mark.raised_at_ms && !is_far(mark.token, floor.token, self.max_step)
         };
@@ -88,7 +88,7 @@ impl FloorLimit {
         let reached = self.reached();
         let (token, resource) = &self.highest;
         if reached < Some(*token) {
-            paced!(warn, resource, token = %self.format.show(*token), max_step = self.max_step, "{KEPT}");
+            paced!(warn, resource, token = %self.format.show(*token), max_step = self.max_step, "{MARK_KEPT_WARNING}");
         }
         reached
     }
@@ -111,7 +111,7 @@ impl FloorLimit {
 struct LatestMarks(Vec<Mark>);
 
 impl LatestMarks {
-    fn note(&mut self, mark: Mark) {
+    fn record(&mut self, mark: Mark) {
         self.0
             .retain(|other| other.token != mark.token || other.raised_at_ms > mark.raised_at_ms);
         if self.0.iter().any(|other| other.token == mark.token) {
@@ -120,9 +120,9 @@ impl LatestMarks {
         let at = self
             .0
             .partition_point(|other| other.raised_at_ms > mark.raised_at_ms);
-        if at < LATEST {
+        if at < LATEST_MARKS_MAX {
             self.0.insert(at, mark);
-            self.0.truncate(LATEST);
+            self.0.truncate(LATEST_MARKS_MAX);
         }
     }
 
@@ -162,10 +162,10 @@ fn is_far(token: Token, from: Token, max_step: u64) -> bool {
     token.0.saturating_sub(from.0) >= FAR_STEPS * u128::from(max_step)
 }
 
-const KEPT: &str = "a mark is kept past forget_after, because it is further than max_step from the floor or the other marks, \
+const MARK_KEPT_WARNING: &str = "a mark is kept past forget_after, because it is further than max_step from the floor or the other marks, \
     and as a floor it would shut out new resources. If its token is wrong, correct it with `fencegate fences reset`. If \
     all tokens have jumped, use `fencegate fences reset-floor`";
-const LATEST: usize = 9;
+const LATEST_MARKS_MAX: usize = 9;
 const FAR_STEPS: u128 = 100;
 
 #[cfg(test)]
@@ -182,7 +182,7 @@ mod tests {
     fn first(marks: &[u128], idle: &[u128]) -> Option<u128> {
         let mut latest = LatestMarks::default();
         for (raised_at_ms, token) in (0..).zip(marks.iter().copied().map(Token)) {
-            latest.note(Mark {
+            latest.record(Mark {
                 token,
                 format: TokenFormat::Integer,
                 raised_at_ms,

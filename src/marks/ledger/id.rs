@@ -7,9 +7,9 @@ use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Memo, MemoEntries, MemoError, Memos};
+use super::{MetadataEntries, MetadataError, MetadataList, MetadataStore};
 
-/// The one entry of [`Memo::Id`].
+/// The one entry of [`MetadataList::Id`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct MarksId {
     id: String,
@@ -25,7 +25,7 @@ pub(crate) enum FoundId {
 
 /// Why a gate doesn't serve from a place. `wanted` is its `store.id`.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum WrongMarks {
+pub(crate) enum MarksIdError {
     #[error(
         "there are no marks here, but store.id says that they exist. Without them, old tokens would be accepted. Check the \
          place under `store`, and the volume of a folder. If they are lost, stop all holders, also paused ones, and \
@@ -56,24 +56,24 @@ impl MarksId {
         Ok(MarksId::new(&format!("marks-{}", crate::base::hex(&bytes))))
     }
 
-    pub(crate) fn among(memos: &MemoEntries) -> Option<MarksId> {
-        MarksId::deserialize(memos.get(&Memo::Id)?.first()?).ok()
+    pub(crate) fn find_in(metadata_lists: &MetadataEntries) -> Option<MarksId> {
+        MarksId::deserialize(metadata_lists.get(&MetadataList::Id)?.first()?).ok()
     }
 
     /// Gives the marks this id, unless they have one. Returns the id that they have now.
-    pub(crate) fn give_to(&self, memos: &Memos) -> Result<MarksId, MemoError> {
-        let mut ids = memos.change(Memo::Id, |ids| ids.resize(1, self.clone()))?;
+    pub(crate) fn assign(&self, metadata_lists: &MetadataStore) -> Result<MarksId, MetadataError> {
+        let mut ids = metadata_lists.change(MetadataList::Id, |ids| ids.resize(1, self.clone()))?;
         Ok(ids.remove(0))
     }
 
     /// Whether a gate with this `store.id` may serve.
-    pub(crate) fn check(&self, found: FoundId) -> Result<(), WrongMarks> {
+    pub(crate) fn check(&self, found: FoundId) -> Result<(), MarksIdError> {
         let wanted = self.clone();
         match found {
             FoundId::Id(found) if found == wanted => Ok(()),
-            FoundId::Id(found) => Err(WrongMarks::Other { wanted, found }),
-            FoundId::NoId => Err(WrongMarks::WithoutId { wanted }),
-            FoundId::NoMarks => Err(WrongMarks::Missing),
+            FoundId::Id(found) => Err(MarksIdError::Other { wanted, found }),
+            FoundId::NoId => Err(MarksIdError::WithoutId { wanted }),
+            FoundId::NoMarks => Err(MarksIdError::Missing),
         }
     }
 }
@@ -85,11 +85,13 @@ impl FoundId {
     }
 
     /// This makes no file and takes no lock, so a gate may be running.
-    pub(crate) fn in_folder(path: &Path) -> Result<FoundId, MemoError> {
+    pub(crate) fn in_folder(path: &Path) -> Result<FoundId, MetadataError> {
         match path.join("marks").try_exists() {
             Ok(false) => Ok(FoundId::NoMarks),
-            Ok(true) => Memos::in_folder(path).read(Memo::Id).map(FoundId::of),
-            Err(error) => Err(MemoError::Unavailable(format!(
+            Ok(true) => MetadataStore::in_folder(path)
+                .read(MetadataList::Id)
+                .map(FoundId::of),
+            Err(error) => Err(MetadataError::Unavailable(format!(
                 "{} can't be read: {error}",
                 path.display()
             ))),

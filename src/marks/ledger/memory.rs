@@ -9,21 +9,24 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::{Audit, AuditEntry, Change, Done, FloorChange, Ledger, Mark, NamedMarks, StoreError, scan_start};
+use super::{
+    AuditEntry, CommitCallback, FloorChange, Ledger, LedgerError, Mark, MarkChange, NamedMarks, ResetAudit,
+    scan_start,
+};
 
 /// A ledger that nothing outlives. It calls each `done` from a thread of its own, so that a caller may hold a
 /// lock in `submit` that its `done` takes.
 pub struct MemoryLedger {
-    stored: Arc<Mutex<Stored>>,
+    stored: Arc<Mutex<MemoryContents>>,
     /// `None` only while the ledger is dropped.
-    jobs: Option<Sender<Job>>,
+    jobs: Option<Sender<MemoryJob>>,
     thread: Option<JoinHandle<()>>,
 }
 
-type Job = Box<dyn FnOnce(&Mutex<Stored>) + Send>;
+type MemoryJob = Box<dyn FnOnce(&Mutex<MemoryContents>) + Send>;
 
 #[derive(Default)]
-struct Stored {
+struct MemoryContents {
     marks: BTreeMap<String, Mark>,
     resets: Vec<AuditEntry>,
     closed: bool,
@@ -37,11 +40,11 @@ impl MemoryLedger {
     #[must_use]
     #[allow(clippy::new_without_default)]
     pub fn new() -> MemoryLedger {
-        let stored = Arc::new(Mutex::new(Stored::default()));
-        let (jobs, coming) = channel::<Job>();
+        let stored = Arc::new(Mutex::new(MemoryContents::default()));
+        let (jobs, queue) = channel::<MemoryJob>();
         let thread = std::thread::Builder::new().name("ledger".into()).spawn({
             let stored = stored.clone();
-            move || coming.into_iter().for_each(|job| job(&stored))
+            move || queue.into_iter().for_each(|job| job(&stored))
         });
         MemoryLedger {
             stored,
@@ -50,16 +53,16 @@ impl MemoryLedger {
         }
     }
 
-    fn run(&self, job: impl FnOnce(&Mutex<Stored>) + Send + 'static) {
+    fn run(&self, job: impl FnOnce(&Mutex<MemoryContents>) + Send + 'static) {
         let jobs = self.jobs.as_ref().expect("the ledger is not dropped yet");
         let _ = jobs.send(Box::new(job));
     }
 }
 
-impl Stored {
-    fn apply(&mut self, change: &Change) -> Result<(), StoreError> {
+impl MemoryContents {
+    fn apply(&mut self, change: &MarkChange) -> Result<(), LedgerError> {
         if self.closed {
-            return Err(StoreError::Closed);
+            return Err(LedgerError::Closed);
         }
         let (name, mark) = (change.name().to_string(), *change.mark());
         if let Some(audit) = change.audit() {
@@ -72,22 +75,22 @@ impl Stored {
     }
 
     /// The floors themselves are not kept: the keeper has them for as long as this ledger lives.
-    fn change_floors(&mut self, change: &FloorChange) -> Result<(), StoreError> {
+    fn change_floors(&mut self, change: &FloorChange) -> Result<(), LedgerError> {
         if self.closed {
-            return Err(StoreError::Closed);
+            return Err(LedgerError::Closed);
         }
         for (name, token) in &change.marks {
             if self.marks.get(&**name).is_some_and(|held| held.token == *token) {
                 self.marks.remove(&**name);
             }
         }
-        if let Some((name, mark, audit)) = change.record() {
+        if let Some((name, mark, audit)) = change.audit_record() {
             self.record(name, *mark, audit);
         }
         Ok(())
     }
 
-    fn record(&mut self, name: String, mark: Mark, audit: &Audit) {
+    fn record(&mut self, name: String, mark: Mark, audit: &ResetAudit) {
         self.resets.push(AuditEntry {
             sequence: self.resets.len() as u64,
             name,
@@ -98,14 +101,14 @@ impl Stored {
 }
 
 impl Ledger for MemoryLedger {
-    fn change_floors(&self, change: FloorChange, done: Done) {
+    fn change_floors(&self, change: FloorChange, done: CommitCallback) {
         self.run(move |stored| {
             let result = stored.lock().change_floors(&change);
             done(result);
         });
     }
 
-    fn submit(&self, change: Change, done: Done) {
+    fn submit(&self, change: MarkChange, done: CommitCallback) {
         self.run(move |stored| {
             // The lock is released before `done`, which may read the ledger.
             let result = stored.lock().apply(&change);
@@ -113,7 +116,7 @@ impl Ledger for MemoryLedger {
         });
     }
 
-    fn scan(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<NamedMarks, StoreError> {
+    fn scan(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<NamedMarks, LedgerError> {
         let stored = self.stored.lock();
         let from = stored
             .marks
@@ -122,23 +125,23 @@ impl Ledger for MemoryLedger {
         Ok(matching.map(|(name, mark)| (name.clone(), *mark)).collect())
     }
 
-    fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
+    fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, LedgerError> {
         let stored = self.stored.lock();
         Ok(stored.resets.iter().rev().take(limit).cloned().collect())
     }
 
-    fn note_settle_after(&self, _settle_after: Duration) -> Result<(), StoreError> {
+    fn note_settle_after(&self, _settle_after: Duration) -> Result<(), LedgerError> {
         Ok(())
     }
 
-    fn close(&self, _clean: bool) -> Result<(), StoreError> {
+    fn close(&self, _clean: bool) -> Result<(), LedgerError> {
         // This goes through the queue, so that all changes before it are taken.
-        let (closed, answer) = sync_channel(1);
+        let (closed, response) = sync_channel(1);
         self.run(move |stored| {
             stored.lock().closed = true;
             let _ = closed.send(());
         });
-        answer.recv().map_err(|_| StoreError::Closed)
+        response.recv().map_err(|_| LedgerError::Closed)
     }
 }
 

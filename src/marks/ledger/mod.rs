@@ -14,12 +14,12 @@ pub mod etcd;
 pub mod file;
 mod floor;
 mod floor_limit;
-mod footprint;
-mod gathering;
 mod id;
 pub mod memory;
-mod memos;
+mod metadata;
 mod raisers;
+mod recovery_record;
+mod submit_barrier;
 pub mod vacant;
 
 use std::collections::BTreeMap;
@@ -32,14 +32,18 @@ use std::time::Duration;
 pub(crate) use self::floor::Floor;
 pub use self::floor::{FloorChange, Floors};
 pub(crate) use self::floor_limit::FloorLimit;
-pub use self::footprint::Footprint;
-pub(crate) use self::footprint::{Crew, CrewReply, KeeperHandle, Lift, OnReply, Presence, Sessions, Uses};
-pub(crate) use self::id::{FoundId, MarksId, WrongMarks};
-pub(crate) use self::memos::{Memo, MemoEntries, MemoError, Memos};
-pub(crate) use self::raisers::{LATEST_RAISES, RaiseRecord, RaiseRecords, RaisedBy};
+pub(crate) use self::id::{FoundId, MarksId, MarksIdError};
+pub(crate) use self::metadata::{MetadataEntries, MetadataError, MetadataList, MetadataStore};
+pub(crate) use self::raisers::{LATEST_RAISES, RaiseRecord, RaiseRecorder, RaisedBy};
+pub use self::recovery_record::RecoveryRecord;
+pub(crate) use self::recovery_record::{
+    GroupLedger, JoinCallback, JoinResponse, KeeperHandle, RaiseTarget, SessionRecorder, UsageRecorder,
+    UsageTracking,
+};
 use crate::base::{Token, TokenFormat};
-/// How the run before this one has ended, as its marker in the store says.
-pub use crate::decide::owner::Marker as Found;
+pub use crate::decide::owner::RunMarker;
+#[doc(hidden)]
+pub use crate::released::names::marks::ledger::*;
 
 /// A durable mark.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -57,7 +61,7 @@ pub type NamedMarks = Vec<(String, Mark)>;
 
 /// One change of one mark.
 #[derive(Clone, Debug)]
-pub enum Change {
+pub enum MarkChange {
     /// A higher token lifts the mark.
     Raise {
         /// The resource's name.
@@ -73,7 +77,7 @@ pub enum Change {
         /// The new mark.
         mark: Mark,
         /// The record for the audit trail.
-        audit: Audit,
+        audit: ResetAudit,
     },
     /// Copies the record of a reset from another ledger's audit trail. No mark changes.
     Note {
@@ -82,52 +86,56 @@ pub enum Change {
         /// The mark that the reset has set.
         mark: Mark,
         /// The record from the other audit trail.
-        audit: Audit,
+        audit: ResetAudit,
     },
 }
 
-impl Change {
+impl MarkChange {
     fn name(&self) -> &Arc<str> {
         match self {
-            Change::Raise { name, .. } | Change::Reset { name, .. } | Change::Note { name, .. } => name,
+            MarkChange::Raise { name, .. }
+            | MarkChange::Reset { name, .. }
+            | MarkChange::Note { name, .. } => name,
         }
     }
 
     pub(crate) fn mark(&self) -> &Mark {
         match self {
-            Change::Raise { mark, .. } | Change::Reset { mark, .. } | Change::Note { mark, .. } => mark,
+            MarkChange::Raise { mark, .. }
+            | MarkChange::Reset { mark, .. }
+            | MarkChange::Note { mark, .. } => mark,
         }
     }
 
     /// What this change adds to the audit trail, if anything.
-    pub(crate) fn audit(&self) -> Option<&Audit> {
+    pub(crate) fn audit(&self) -> Option<&ResetAudit> {
         match self {
-            Change::Raise { .. } => None,
-            Change::Reset { audit, .. } | Change::Note { audit, .. } => Some(audit),
+            MarkChange::Raise { .. } => None,
+            MarkChange::Reset { audit, .. } | MarkChange::Note { audit, .. } => Some(audit),
         }
     }
 
     /// Whether this change sets the mark of a resource whose mark is `held` so far.
     fn sets_mark(&self, held: Option<Token>) -> bool {
         match self {
-            Change::Raise { mark, .. } => held.is_none_or(|held| held < mark.token),
-            Change::Reset { .. } => true,
-            Change::Note { .. } => false,
+            MarkChange::Raise { mark, .. } => held.is_none_or(|held| held < mark.token),
+            MarkChange::Reset { .. } => true,
+            MarkChange::Note { .. } => false,
         }
     }
 
     fn is_reset(&self) -> bool {
-        matches!(self, Change::Reset { .. })
+        matches!(self, MarkChange::Reset { .. })
     }
 
-    fn is_note(&self) -> bool {
-        matches!(self, Change::Note { .. })
+    fn is_audit_only(&self) -> bool {
+        matches!(self, MarkChange::Note { .. })
     }
 }
 
 /// Why a mark was reset, for the audit trail.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Audit {
+pub struct ResetAudit {
     /// The highest token before the reset, in the resource's format. Empty if there was none.
     pub from: String,
     /// The reason that the operator gave.
@@ -146,15 +154,15 @@ pub struct AuditEntry {
     /// The mark that the reset has set.
     pub mark: Mark,
     /// Why the mark was reset, and by whom.
-    pub audit: Audit,
+    pub audit: ResetAudit,
 }
 
 /// The callback that gets the result of a change.
-pub type Done = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
+pub type CommitCallback = Box<dyn FnOnce(Result<(), LedgerError>) + Send>;
 
 /// The change could not be made durable now. The caller must assume that it may be durable all the same.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum StoreError {
+pub enum LedgerError {
     /// There is no room on the device. The store recovers when there is some.
     #[error("there is no room for the marks: {0}")]
     Full(String),
@@ -175,19 +183,19 @@ pub enum StoreError {
 /// All that a ledger holds except its floors, read while no instance used it. The default is that of a ledger that doesn't
 /// exist yet.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Contents {
+pub struct LedgerContents {
     /// The mark of each resource, in the byte order of the names.
     pub marks: BTreeMap<String, Mark>,
     /// The audit trail, the oldest entry first.
     pub resets: Vec<AuditEntry>,
     /// How the latest run has ended.
-    pub found: Found,
+    pub found: RunMarker,
 }
 
-/// [`Contents`] and floors. Whoever moves marks must move the floors too.
+/// [`LedgerContents`] and floors. Whoever moves marks must move the floors too.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Whole {
-    pub(crate) contents: Contents,
+pub(crate) struct LedgerSnapshot {
+    pub(crate) contents: LedgerContents,
     pub(crate) floors: Floors,
 }
 
@@ -200,7 +208,7 @@ impl SettleAfter {
     /// Begins with the `settle_after` of the first configuration.
     #[must_use]
     pub fn new(settle_after: Duration) -> SettleAfter {
-        SettleAfter(Arc::new(AtomicU64::new(ms_up(settle_after))))
+        SettleAfter(Arc::new(AtomicU64::new(ceil_millis(settle_after))))
     }
 
     /// How long the next run has to wait after a crash of this one.
@@ -211,19 +219,19 @@ impl SettleAfter {
 
     /// Takes the value of a new configuration into account. True if it is larger than all before.
     pub fn grow(&self, settle_after: Duration) -> bool {
-        let ms = ms_up(settle_after);
+        let ms = ceil_millis(settle_after);
         self.0.fetch_max(ms, Ordering::AcqRel) < ms
     }
 }
 
 /// Changes floors, and waits for the answer.
-pub(crate) fn change_floors_now(ledger: &dyn Ledger, change: FloorChange) -> Result<(), StoreError> {
-    let (reply, answer) = std::sync::mpsc::sync_channel(1);
+pub(crate) fn change_floors_blocking(ledger: &dyn Ledger, change: FloorChange) -> Result<(), LedgerError> {
+    let (reply, response) = std::sync::mpsc::sync_channel(1);
     ledger.change_floors(change, Box::new(move |result| drop(reply.send(result))));
-    answer.recv().unwrap_or(Err(StoreError::Closed))
+    response.recv().unwrap_or(Err(LedgerError::Closed))
 }
 
-fn tell(callers: impl IntoIterator<Item = Done>, result: &Result<(), StoreError>) {
+fn notify_callers(callers: impl IntoIterator<Item = CommitCallback>, result: &Result<(), LedgerError>) {
     for done in callers {
         let result = result.clone();
         if catch_unwind(AssertUnwindSafe(|| done(result))).is_err() {
@@ -233,7 +241,7 @@ fn tell(callers: impl IntoIterator<Item = Done>, result: &Result<(), StoreError>
 }
 
 /// Whole milliseconds, rounded up, so that a wait can become longer but never shorter.
-fn ms_up(wait: Duration) -> u64 {
+fn ceil_millis(wait: Duration) -> u64 {
     u64::try_from(wait.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
@@ -248,14 +256,14 @@ fn scan_start<'n>(prefix: &'n str, after: Option<&'n str>) -> Bound<&'n str> {
 /// A place where marks are durable.
 pub trait Ledger: Send + Sync + 'static {
     /// Takes a change. Never blocks on I/O.
-    fn submit(&self, change: Change, done: Done);
+    fn submit(&self, change: MarkChange, done: CommitCallback);
 
     /// Up to `limit` marks whose names start with `prefix` and come after `after`, in the byte order of the
     /// names.
     ///
     /// # Errors
-    /// [`StoreError`] if the store can't be read now.
-    fn scan(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<NamedMarks, StoreError>;
+    /// [`LedgerError`] if the store can't be read now.
+    fn scan(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<NamedMarks, LedgerError>;
 
     /// Calls `submit` once. A ledger that can do so puts all changes that come meanwhile into one commit. So `submit`
     /// has to be short, and must not wait for an answer of the ledger.
@@ -266,8 +274,8 @@ pub trait Ledger: Send + Sync + 'static {
     /// The latest `limit` resets, the newest first.
     ///
     /// # Errors
-    /// [`StoreError`] if the store can't be read now.
-    fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, StoreError>;
+    /// [`LedgerError`] if the store can't be read now.
+    fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, LedgerError>;
 
     /// The floors that the store had when this ledger was opened.
     fn floors(&self) -> Floors {
@@ -275,13 +283,13 @@ pub trait Ledger: Send + Sync + 'static {
     }
 
     /// Takes a change of floors. Never blocks on I/O.
-    fn change_floors(&self, _change: FloorChange, done: Done) {
-        done(Err(StoreError::Failed("these marks have no floors".to_owned())));
+    fn change_floors(&self, _change: FloorChange, done: CommitCallback) {
+        done(Err(LedgerError::Failed("these marks have no floors".to_owned())));
     }
 
     /// What this ledger records besides marks. Never changes.
-    fn footprint(&self) -> Footprint<'_> {
-        Footprint::default()
+    fn footprint(&self) -> RecoveryRecord<'_> {
+        RecoveryRecord::default()
     }
 
     /// Whether the gate has to ask [`Ledger::owned`]. Never changes.
@@ -309,13 +317,13 @@ pub trait Ledger: Send + Sync + 'static {
     /// own wait after an earlier crash is over, and when a new configuration has a larger `settle_after`.
     ///
     /// # Errors
-    /// [`StoreError`]: the store keeps the value that it had.
-    fn note_settle_after(&self, settle_after: Duration) -> Result<(), StoreError>;
+    /// [`LedgerError`]: the store keeps the value that it had.
+    fn note_settle_after(&self, settle_after: Duration) -> Result<(), LedgerError>;
 
     /// Commits what is queued, and closes the store. `clean` means that nothing is in flight; the marker then
     /// says so.
     ///
     /// # Errors
-    /// [`StoreError`] if the marker could not be written: then the next run takes this stop for a crash.
-    fn close(&self, clean: bool) -> Result<(), StoreError>;
+    /// [`LedgerError`] if the marker could not be written: then the next run takes this stop for a crash.
+    fn close(&self, clean: bool) -> Result<(), LedgerError>;
 }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use super::{Change, Done, StoreError};
+use super::{CommitCallback, LedgerError, MarkChange};
 use crate::base::{Token, TokenFormat};
 use crate::observe::events::LastRaise;
-use crate::observe::statement::Statement;
+use crate::observe::statement::ClientStatement;
 
 /// The origin of one token. It says nothing about any other token of its resource.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -15,7 +15,7 @@ pub(crate) struct RaiseRecord {
     pub(crate) raise: LastRaise,
     /// The name of the gate that the token came to. A gate that doesn't share its marks has none.
     pub(crate) gate: Option<Arc<str>>,
-    pub(crate) statement: Option<Arc<Statement>>,
+    pub(crate) statement: Option<Arc<ClientStatement>>,
 }
 
 /// The record of a raise, if its origin is known.
@@ -25,15 +25,15 @@ pub(crate) type RaisedBy = Option<Arc<RaiseRecord>>;
 pub(crate) const LATEST_RAISES: usize = 50_000;
 
 /// A ledger that stores a [`RaiseRecord`] with each mark.
-pub(crate) trait RaiseRecords: Send + Sync {
+pub(crate) trait RaiseRecorder: Send + Sync {
     /// This gate's name for people.
     fn gate(&self) -> Arc<str>;
 
     /// [`super::Ledger::submit`], with the origin of the change's token.
-    fn submit_by(&self, change: Change, raised_by: RaisedBy, done: Done);
+    fn submit_by(&self, change: MarkChange, raised_by: RaisedBy, done: CommitCallback);
 
     /// The origin of a resource's durable mark. It blocks the thread.
-    fn read(&self, name: &str) -> Result<RaisedBy, StoreError>;
+    fn read(&self, name: &str) -> Result<RaisedBy, LedgerError>;
 
     /// The records of the [`LATEST_RAISES`] newest marks that were loaded, the oldest first. Only the first call gets them.
     fn take_loaded(&self) -> Vec<(String, Arc<RaiseRecord>)>;

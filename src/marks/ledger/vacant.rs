@@ -3,23 +3,25 @@
 
 use std::time::Duration;
 
-use super::{AuditEntry, Change, Done, Ledger, NamedMarks, StoreError};
+use super::{AuditEntry, CommitCallback, Ledger, LedgerError, MarkChange, NamedMarks};
+#[doc(hidden)]
+pub use crate::released::names::marks::ledger::vacant::*;
 
 /// The ledger of an instance that owns no store.
 #[derive(Clone, Copy, Debug)]
-pub struct Vacant;
+pub struct StandbyLedger;
 
-impl Ledger for Vacant {
-    fn submit(&self, _change: Change, done: Done) {
-        done(Err(StoreError::NotOwner));
+impl Ledger for StandbyLedger {
+    fn submit(&self, _change: MarkChange, done: CommitCallback) {
+        done(Err(LedgerError::NotOwner));
     }
 
-    fn scan(&self, _prefix: &str, _after: Option<&str>, _limit: usize) -> Result<NamedMarks, StoreError> {
-        Err(StoreError::NotOwner)
+    fn scan(&self, _prefix: &str, _after: Option<&str>, _limit: usize) -> Result<NamedMarks, LedgerError> {
+        Err(LedgerError::NotOwner)
     }
 
-    fn audit_trail(&self, _limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
-        Err(StoreError::NotOwner)
+    fn audit_trail(&self, _limit: usize) -> Result<Vec<AuditEntry>, LedgerError> {
+        Err(LedgerError::NotOwner)
     }
 
     fn is_leased(&self) -> bool {
@@ -34,11 +36,11 @@ impl Ledger for Vacant {
         false
     }
 
-    fn note_settle_after(&self, _settle_after: Duration) -> Result<(), StoreError> {
-        Err(StoreError::NotOwner)
+    fn note_settle_after(&self, _settle_after: Duration) -> Result<(), LedgerError> {
+        Err(LedgerError::NotOwner)
     }
 
-    fn close(&self, _clean: bool) -> Result<(), StoreError> {
+    fn close(&self, _clean: bool) -> Result<(), LedgerError> {
         Ok(())
     }
 }

@@ -7,50 +7,50 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Service, Task};
+use super::{ServiceTask, WatchedService};
 use crate::base::Token;
-use crate::base::pause::Pause;
-use crate::locks::{LockState, Observer, Trouble};
+use crate::base::backoff::Backoff;
+use crate::locks::{LockError, LockObserver, LockState};
 
 /// Does the holder of this lock have this token?
 #[derive(Debug)]
-pub struct Question {
+pub struct ConfirmQuery {
     pub lock: String,
     pub token: Token,
-    pub answer: oneshot::Sender<bool>,
+    pub response: oneshot::Sender<bool>,
 }
 
 /// Answers questions until the task is ended.
-pub async fn run(service: Arc<Service>, mut questions: mpsc::Receiver<Question>) {
+pub async fn run(service: Arc<WatchedService>, mut queries: mpsc::Receiver<ConfirmQuery>) {
     let (mut observer, mut open) = (None, Vec::new());
-    let mut retry = Pause::new(RETRY_FIRST, RETRY_MAX);
+    let mut retry = Backoff::new(RETRY_FIRST, RETRY_MAX);
     loop {
         // Without questions it asks about no lock. That keeps the connection and the service's health fresh.
         let began = Instant::now();
-        let mut outcome = answer(&service, &mut observer, &mut open).await;
+        let mut outcome = answer_queries(&service, &mut observer, &mut open).await;
         // A failure that comes at once is mostly a connection that the service has closed since its last use.
         if outcome.is_err() && began.elapsed() < AT_ONCE {
-            outcome = answer(&service, &mut observer, &mut open).await;
+            outcome = answer_queries(&service, &mut observer, &mut open).await;
         }
-        service.note(Task::Confirm, &outcome);
+        service.record_outcome(ServiceTask::Confirm, &outcome);
         open.clear();
         match outcome {
             Ok(()) => retry.reset(),
             // The questions that come meanwhile share the next attempt.
             Err(_) => sleep(retry.next()).await,
         }
-        let _is_quiet = timeout(QUIET_MAX, questions.recv_many(&mut open, super::QUESTIONS_MAX)).await;
-        open.retain(|question| !question.answer.is_closed());
+        let _is_quiet = timeout(QUIET_MAX, queries.recv_many(&mut open, super::QUERIES_MAX)).await;
+        open.retain(|query| !query.response.is_closed());
         open.sort_by(|a, b| a.lock.cmp(&b.lock));
     }
 }
 
 /// Answers the questions, which are sorted by their locks. Those without an answer stay in `open`.
-async fn answer(
-    service: &Service,
-    observer: &mut Option<Box<dyn Observer>>,
-    open: &mut Vec<Question>,
-) -> Result<(), Trouble> {
+async fn answer_queries(
+    service: &WatchedService,
+    observer: &mut Option<Box<dyn LockObserver>>,
+    open: &mut Vec<ConfirmQuery>,
+) -> Result<(), LockError> {
     let observer = service.observer(observer)?;
     loop {
         if judge(observer, open).await? {
@@ -65,19 +65,21 @@ async fn answer(
         let mut states = observer.read(&locks).await?.into_iter();
         for count in counts {
             let state = states.next().unwrap_or(LockState::Unclear);
-            for question in open.drain(..count) {
+            for query in open.drain(..count) {
                 let is_holder = match state {
-                    LockState::Held(number) => number.as_token(service.config.format) == Some(question.token),
+                    LockState::Held(lock_token) => {
+                        lock_token.as_token(service.config.format) == Some(query.token)
+                    }
                     LockState::Free(_) => false,
                     LockState::Unclear => continue,
                 };
                 if is_holder {
-                    service.evidence.lock().note_issued(question.token);
+                    service.evidence.lock().record_issued(query.token);
                 }
                 if is_holder && service.config.watch {
-                    service.confirmed.lock().insert(question.lock, question.token);
+                    service.confirmed.lock().insert(query.lock, query.token);
                 }
-                let _client_has_left = question.answer.send(is_holder);
+                let _client_has_left = query.response.send(is_holder);
             }
         }
         if open.is_empty() {
@@ -87,25 +89,24 @@ async fn answer(
 }
 
 /// Answers the questions about the first lock, if the service judges tokens itself. Its watch needs no hint then.
-async fn judge(observer: &mut dyn Observer, open: &mut Vec<Question>) -> Result<bool, Trouble> {
+async fn judge(observer: &mut dyn LockObserver, open: &mut Vec<ConfirmQuery>) -> Result<bool, LockError> {
     let Some(same) = open.chunk_by(|a, b| a.lock == b.lock).next() else {
         return Ok(false);
     };
-    let (count, mut tokens): (_, Vec<Token>) =
-        (same.len(), same.iter().map(|question| question.token).collect());
+    let (count, mut tokens): (_, Vec<Token>) = (same.len(), same.iter().map(|query| query.token).collect());
     tokens.sort_unstable();
     tokens.dedup();
     let Some(judging) = observer.judge(&same[0].lock, &tokens) else {
         return Ok(false);
     };
     let verdicts = judging.await?;
-    for question in open.drain(..count) {
+    for query in open.drain(..count) {
         let verdict = tokens
-            .binary_search(&question.token)
+            .binary_search(&query.token)
             .ok()
             .and_then(|at| verdicts.get(at));
         if let Some(is_holder) = verdict {
-            let _client_has_left = question.answer.send(*is_holder);
+            let _client_has_left = query.response.send(*is_holder);
         }
     }
     Ok(true)

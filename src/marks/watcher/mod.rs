@@ -1,13 +1,13 @@
 //! Connects the lock services of the configuration with the fences. `watch.rs` raises a mark when its holder
-//! is gone, and `confirm.rs` asks whether a new token is the present holder's. `went_back.rs` notices a
-//! service that was restored, and `survey.rs` plans the reset after that.
+//! is gone, and `confirm.rs` asks whether a new token is the present holder's. `rollback.rs` notices a
+//! service that was restored, and `reset_plan.rs` plans the reset after that.
 //!
 //! All this runs on one thread of its own, so a slow service delays no request that doesn't need it.
 
 mod confirm;
-mod survey;
+mod reset_plan;
+mod rollback;
 mod watch;
-mod went_back;
 
 use std::any::Any;
 use std::collections::hash_map::Entry;
@@ -20,90 +20,92 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::LocalSet;
 
-use self::confirm::Question;
-pub(crate) use self::survey::Plan;
-use self::went_back::Evidence;
+use self::confirm::ConfirmQuery;
+pub(crate) use self::reset_plan::ResetPlan;
+use self::rollback::RollbackEvidence;
 use crate::base::Token;
-use crate::config::LockService;
-use crate::locks::{Observer, Trouble};
-use crate::marks::keeper::{CurrentKeeper, Issuers, Keeper};
+use crate::config::LockServiceConfig;
+use crate::locks::{LockError, LockObserver};
+use crate::marks::keeper::{CurrentKeeper, Keeper, TokenIssuers};
 use crate::net::task;
 use crate::observe::Metrics;
+#[doc(hidden)]
+pub use crate::released::names::marks::watcher::*;
 
 /// The thread for the lock services of one configuration. It ends when this is dropped.
 #[derive(Debug)]
-pub struct Watcher {
-    services: Arc<Services>,
+pub struct LockWatcher {
+    services: Arc<WatchedServices>,
     current_keeper: Arc<CurrentKeeper>,
     /// The first message starts the work, and the end of the channel stops it.
     thread: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
 }
 
 #[derive(Debug)]
-struct Services(Vec<(Arc<Service>, mpsc::Sender<Question>)>);
+struct WatchedServices(Vec<(Arc<WatchedService>, mpsc::Sender<ConfirmQuery>)>);
 
 /// One lock service.
 #[derive(Debug)]
-pub(crate) struct Service {
-    pub(crate) config: LockService,
+pub(crate) struct WatchedService {
+    pub(crate) config: LockServiceConfig,
     metrics: Arc<Metrics>,
     /// For each lock, the resources that it guards and that have a mark.
-    guarded: Mutex<HashMap<String, BTreeMap<Box<str>, Guarded>>>,
+    guarded: Mutex<HashMap<String, BTreeMap<Box<str>, GuardedResource>>>,
     /// Holders that were confirmed, and that the watch may not have seen.
     confirmed: Mutex<HashMap<String, Token>>,
-    /// For each [`Task`], why its last question failed.
-    troubles: Mutex<[Option<String>; 2]>,
-    evidence: Mutex<Evidence>,
-    /// See [`Service::watch_anew`].
-    anew: Notify,
+    /// For each [`ServiceTask`], why its last question failed.
+    errors: Mutex<[Option<String>; 2]>,
+    evidence: Mutex<RollbackEvidence>,
+    /// See [`WatchedService::restart_watch`].
+    restart: Notify,
 }
 
 /// What the watch knows of a resource whose fence may be away.
 #[derive(Clone, Copy, Debug, Default)]
-struct Guarded {
+struct GuardedResource {
     /// News of the lock below this token can't raise the mark.
     known_to: Option<Token>,
-    /// See [`Issuers::is_unheld`].
+    /// See [`TokenIssuers::is_unheld`].
     is_unheld: bool,
 }
 
 /// Who asks a service. Each has a client of its own.
 #[derive(Clone, Copy)]
-enum Task {
+enum ServiceTask {
     Watch,
     Confirm,
 }
 
-impl Watcher {
-    /// Makes the thread, which does nothing before [`Watcher::start`].
+impl LockWatcher {
+    /// Makes the thread, which does nothing before [`LockWatcher::start`].
     ///
     /// # Errors
     /// The system refuses a thread or a runtime.
     pub fn new(
-        configs: &[LockService],
+        configs: &[LockServiceConfig],
         current_keeper: &Arc<CurrentKeeper>,
         metrics: &Arc<Metrics>,
-    ) -> io::Result<Watcher> {
+    ) -> io::Result<LockWatcher> {
         let (mut services, mut work) = (Vec::new(), Vec::new());
         for config in configs {
-            let service = Arc::new(Service {
+            let service = Arc::new(WatchedService {
                 config: config.clone(),
                 metrics: Arc::clone(metrics),
                 guarded: Mutex::default(),
                 confirmed: Mutex::default(),
-                troubles: Mutex::default(),
+                errors: Mutex::default(),
                 evidence: Mutex::default(),
-                anew: Notify::new(),
+                restart: Notify::new(),
             });
-            let (ask, questions) = mpsc::channel(QUESTIONS_MAX);
-            services.push((Arc::clone(&service), ask));
-            work.push((service, questions));
+            let (queries_sender, queries) = mpsc::channel(QUERIES_MAX);
+            services.push((Arc::clone(&service), queries_sender));
+            work.push((service, queries));
         }
-        Ok(Watcher {
+        Ok(LockWatcher {
             thread: (!work.is_empty())
                 .then(|| spawn(work, Arc::clone(current_keeper)))
                 .transpose()?,
-            services: Arc::new(Services(services)),
+            services: Arc::new(WatchedServices(services)),
             current_keeper: Arc::clone(current_keeper),
         })
     }
@@ -113,7 +115,7 @@ impl Watcher {
         let issuers = self
             .thread
             .is_some()
-            .then(|| Arc::clone(&self.services) as Arc<dyn Issuers>);
+            .then(|| Arc::clone(&self.services) as Arc<dyn TokenIssuers>);
         // This comes before the marks are read, so that no new resource is missed.
         self.current_keeper.set_issuers(issuers);
         if let Some((start, _)) = &self.thread {
@@ -122,7 +124,7 @@ impl Watcher {
     }
 }
 
-impl Drop for Watcher {
+impl Drop for LockWatcher {
     fn drop(&mut self) {
         if let Some((start, thread)) = self.thread.take() {
             drop(start);
@@ -132,7 +134,7 @@ impl Drop for Watcher {
 }
 
 fn spawn(
-    work: Vec<(Arc<Service>, mpsc::Receiver<Question>)>,
+    work: Vec<(Arc<WatchedService>, mpsc::Receiver<ConfirmQuery>)>,
     current_keeper: Arc<CurrentKeeper>,
 ) -> io::Result<(mpsc::Sender<()>, JoinHandle<()>)> {
     let runtime = task::runtime()?;
@@ -142,9 +144,9 @@ fn spawn(
         .spawn(move || {
             LocalSet::new().block_on(&runtime, async {
                 started.recv().await?;
-                for (service, questions) in work {
+                for (service, queries) in work {
                     if service.config.watch || service.config.confirm {
-                        tokio::task::spawn_local(went_back::run(
+                        tokio::task::spawn_local(rollback::run(
                             Arc::clone(&service),
                             Arc::clone(&current_keeper),
                         ));
@@ -156,7 +158,7 @@ fn spawn(
                         ));
                     }
                     if service.config.confirm {
-                        tokio::task::spawn_local(confirm::run(service, questions));
+                        tokio::task::spawn_local(confirm::run(service, queries));
                     }
                 }
                 started.recv().await
@@ -167,29 +169,32 @@ fn spawn(
     Ok((start, thread))
 }
 
-impl Services {
-    fn of(&self, resource: &str) -> Option<&(Arc<Service>, mpsc::Sender<Question>)> {
+impl WatchedServices {
+    fn of(&self, resource: &str) -> Option<&(Arc<WatchedService>, mpsc::Sender<ConfirmQuery>)> {
         self.0
             .iter()
             .find(|(service, _)| service.config.names.guard(resource))
     }
 }
 
-impl Issuers for Services {
+impl TokenIssuers for WatchedServices {
     fn must_confirm(&self, resource: &str) -> bool {
         self.of(resource)
             .is_some_and(|(service, _)| service.config.confirm)
     }
 
     fn confirm(&self, resource: &str, token: Token) -> oneshot::Receiver<bool> {
-        let (answer, answered) = oneshot::channel();
-        match self
-            .of(resource)
-            .and_then(|(service, ask)| Some((service.config.names.lock_of(resource)?, ask)))
-        {
+        let (response, answered) = oneshot::channel();
+        match self.of(resource).and_then(|(service, queries_sender)| {
+            Some((service.config.names.lock_of(resource)?, queries_sender))
+        }) {
             // A full queue drops the question, and the request gets 503.
-            Some((lock, ask)) => drop(ask.try_send(Question { lock, token, answer })),
-            None => drop(answer.send(false)),
+            Some((lock, queries_sender)) => drop(queries_sender.try_send(ConfirmQuery {
+                lock,
+                token,
+                response,
+            })),
+            None => drop(response.send(false)),
         }
         answered
     }
@@ -210,7 +215,7 @@ impl Issuers for Services {
 
     fn note_stale(&self, resource: &str, token: Token, highest: Token) -> Option<String> {
         let (service, _) = self.of(resource)?;
-        let went_back = service.evidence.lock().note_stale(resource, token, highest);
+        let went_back = service.evidence.lock().record_stale(resource, token, highest);
         went_back.then(|| service.config.name.clone())
     }
 
@@ -227,13 +232,13 @@ impl Issuers for Services {
     }
 }
 
-impl Service {
+impl WatchedService {
     /// The services that this keeper uses.
-    pub(crate) fn all_of(keeper: &Keeper) -> Vec<Arc<Service>> {
+    pub(crate) fn all_of(keeper: &Keeper) -> Vec<Arc<WatchedService>> {
         let issuers = keeper.issuers();
         let services = issuers
             .iter()
-            .filter_map(|issuers| issuers.as_any().downcast_ref::<Services>());
+            .filter_map(|issuers| issuers.as_any().downcast_ref::<WatchedServices>());
         services
             .flat_map(|all| &all.0)
             .map(|(service, _)| Arc::clone(service))
@@ -241,15 +246,15 @@ impl Service {
     }
 
     /// The sign that its tokens went back, if there is one.
-    pub(crate) fn sign(&self) -> Option<String> {
+    pub(crate) fn rollback_symptom(&self) -> Option<String> {
         self.metrics.locks.went_back(&self.config.name)
     }
 
     /// Makes the watch forget the holders that it has seen. The end of one from before a restore would raise its
     /// marks again.
-    pub(crate) fn watch_anew(&self) {
+    pub(crate) fn restart_watch(&self) {
         self.confirmed.lock().clear();
-        self.anew.notify_waiters();
+        self.restart.notify_waiters();
     }
 
     /// Notes that a resource has a mark. `highest` is its highest token, if that was just read.
@@ -277,13 +282,16 @@ impl Service {
     }
 
     /// The client in `slot`. It is made anew if there is none, because its files may have been repaired.
-    fn observer<'s>(&self, slot: &'s mut Option<Box<dyn Observer>>) -> Result<&'s mut dyn Observer, Trouble> {
+    fn observer<'s>(
+        &self,
+        slot: &'s mut Option<Box<dyn LockObserver>>,
+    ) -> Result<&'s mut dyn LockObserver, LockError> {
         let make = || {
-            let mut observer = self.config.url.observer().map_err(Trouble::Refused)?;
+            let mut observer = self.config.url.observer().map_err(LockError::Refused)?;
             if self.config.names.is_one_lock() {
                 observer.limit_to(&self.config.names.prefix);
             }
-            Ok::<_, Trouble>(observer)
+            Ok::<_, LockError>(observer)
         };
         let observer = slot.take().map_or_else(make, Ok)?;
         Ok(&mut **slot.insert(observer))
@@ -299,15 +307,15 @@ impl Service {
     }
 
     /// The service is up while no task fails. Otherwise the metric would follow the task that asked last.
-    fn note<T>(&self, task: Task, outcome: &Result<T, Trouble>) {
-        let mut troubles = self.troubles.lock();
-        troubles[task as usize] = outcome.as_ref().err().map(ToString::to_string);
-        let trouble = troubles.iter().flatten().next().cloned();
-        self.metrics.locks.note(&self.config.name, trouble);
+    fn record_outcome<T>(&self, task: ServiceTask, outcome: &Result<T, LockError>) {
+        let mut errors = self.errors.lock();
+        errors[task as usize] = outcome.as_ref().err().map(ToString::to_string);
+        let error = errors.iter().flatten().next().cloned();
+        self.metrics.locks.record_result(&self.config.name, error);
     }
 }
 
 /// How many marks are read at a time.
 const PAGE: usize = 10_000;
 /// More than the fences of one request.
-const QUESTIONS_MAX: usize = 16 * 1024;
+const QUERIES_MAX: usize = 16 * 1024;

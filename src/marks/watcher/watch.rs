@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{PAGE, Service, Task};
+use super::{PAGE, ServiceTask, WatchedService};
 use crate::base::Token;
-use crate::base::pause::Pause;
-use crate::locks::{Changes, LockState, Observer, Trouble};
-use crate::marks::keeper::{CurrentKeeper, Keeper, LockNews};
+use crate::base::backoff::Backoff;
+use crate::locks::{LockChanges, LockError, LockObserver, LockState};
+use crate::marks::keeper::{CurrentKeeper, Keeper, LockUpdate};
 use crate::observe::paced;
 
 /// Watches whenever this instance is the owner, until the task is ended.
-pub async fn run(service: Arc<Service>, current_keeper: Arc<CurrentKeeper>) {
+pub async fn run(service: Arc<WatchedService>, current_keeper: Arc<CurrentKeeper>) {
     loop {
         let keeper = current_keeper.get();
         if keeper.is_owner() && read_marks(&service, &keeper).await {
@@ -29,11 +29,11 @@ pub async fn run(service: Arc<Service>, current_keeper: Arc<CurrentKeeper>) {
                 next_read: Instant::now(),
             };
             let mut observer = None;
-            let mut retry = Pause::new(PAUSE, RETRY_MAX);
+            let mut retry = Backoff::new(PAUSE, RETRY_MAX);
             let watching = async {
                 while Arc::ptr_eq(&keeper, &current_keeper.get()) {
                     let outcome = watch.step(&mut observer).await;
-                    service.note(Task::Watch, &outcome);
+                    service.record_outcome(ServiceTask::Watch, &outcome);
                     match outcome {
                         Ok(()) => retry.reset(),
                         Err(_) => sleep(retry.next()).await,
@@ -41,19 +41,19 @@ pub async fn run(service: Arc<Service>, current_keeper: Arc<CurrentKeeper>) {
                 }
             };
             tokio::select! {
-                () = service.anew.notified() => {}
+                () = service.restart.notified() => {}
                 () = watching => {}
                 () = read_marks_again(&service, &keeper), if keeper.fences.is_one_of_several => {}
             }
             // An instance that stands by doesn't watch, so nothing else would end this trouble.
-            service.troubles.lock()[Task::Watch as usize] = None;
+            service.errors.lock()[ServiceTask::Watch as usize] = None;
         }
         sleep(PAUSE).await;
     }
 }
 
 /// Finds the marks of other gates whose news this gate has missed. It never returns.
-async fn read_marks_again(service: &Arc<Service>, keeper: &Arc<Keeper>) {
+async fn read_marks_again(service: &Arc<WatchedService>, keeper: &Arc<Keeper>) {
     let mut took = Duration::ZERO;
     loop {
         sleep(REREAD_PAUSE_MIN.max(100 * took)).await;
@@ -64,7 +64,7 @@ async fn read_marks_again(service: &Arc<Service>, keeper: &Arc<Keeper>) {
 }
 
 /// Finds the guarded resources that have a mark already. False if the marks can't be read now.
-async fn read_marks(service: &Arc<Service>, keeper: &Arc<Keeper>) -> bool {
+async fn read_marks(service: &Arc<WatchedService>, keeper: &Arc<Keeper>) -> bool {
     let (service, keeper) = (Arc::clone(service), Arc::clone(keeper));
     let reading = tokio::task::spawn_blocking(move || {
         let mut after = None;
@@ -87,7 +87,9 @@ async fn read_marks(service: &Arc<Service>, keeper: &Arc<Keeper>) -> bool {
             }
             after = page.next;
             if after.is_none() {
-                unseen.iter().for_each(|resource| keeper.note_forgotten(resource));
+                unseen
+                    .iter()
+                    .for_each(|resource| keeper.record_forgotten(resource));
                 return Some(());
             }
         }
@@ -97,31 +99,31 @@ async fn read_marks(service: &Arc<Service>, keeper: &Arc<Keeper>) -> bool {
 
 /// The watch of one tenure.
 struct LockWatch<'a> {
-    service: &'a Service,
+    service: &'a WatchedService,
     keeper: &'a Arc<Keeper>,
     /// The holder that was seen last, for each lock that was held.
     holders: HashMap<String, Token>,
     /// Not all locks have been seen yet.
     is_first: bool,
-    /// See [`Observer::tells_floors`].
+    /// See [`LockObserver::tells_floors`].
     are_lower_tokens_gone: bool,
-    /// See [`Observer::ceilings`].
+    /// See [`LockObserver::ceilings`].
     has_ceilings: bool,
     next_read: Instant,
 }
 
 impl LockWatch<'_> {
-    async fn step(&mut self, observer: &mut Option<Box<dyn Observer>>) -> Result<(), Trouble> {
+    async fn step(&mut self, observer: &mut Option<Box<dyn LockObserver>>) -> Result<(), LockError> {
         let observer = self.service.observer(observer)?;
         self.are_lower_tokens_gone = observer.tells_floors();
         self.has_ceilings = observer.ceilings(&[]).is_some();
         let service = self.service;
         let guards_mark = |lock: &str| service.guarded.lock().contains_key(lock);
         match observer.changes_of(&service.prefix(), &guards_mark).await? {
-            Changes::Some(changes) => changes
+            LockChanges::Some(changes) => changes
                 .into_iter()
-                .for_each(|(lock, state)| self.see(lock, state)),
-            Changes::All(locks) => {
+                .for_each(|(lock, state)| self.apply_state(lock, state)),
+            LockChanges::All(locks) => {
                 let mut all: HashMap<_, _> = locks.into_iter().collect();
                 for lock in self
                     .guarding_locks()
@@ -130,9 +132,10 @@ impl LockWatch<'_> {
                 {
                     all.entry(lock).or_insert(LockState::Free(None));
                 }
-                all.into_iter().for_each(|(lock, state)| self.see(lock, state));
+                all.into_iter()
+                    .for_each(|(lock, state)| self.apply_state(lock, state));
             }
-            Changes::Unknown => self.read_all(observer).await?,
+            LockChanges::Unknown => self.read_all(observer).await?,
         }
         self.is_first = false;
         self.check_confirmed(observer).await
@@ -140,7 +143,7 @@ impl LockWatch<'_> {
 
     /// Finds confirmed holders that came and went between two looks of the watch. This needs a new question,
     /// because the watch's own news can be older than the confirmation.
-    async fn check_confirmed(&self, observer: &mut dyn Observer) -> Result<(), Trouble> {
+    async fn check_confirmed(&self, observer: &mut dyn LockObserver) -> Result<(), LockError> {
         let confirmed = &self.service.confirmed;
         confirmed
             .lock()
@@ -156,12 +159,12 @@ impl LockWatch<'_> {
         }
         for ((lock, token), state) in locks.iter().zip(tokens).zip(observer.read(&locks).await?) {
             if let LockState::Free(_) = state {
-                let news = LockNews {
+                let event = LockUpdate {
                     holder: None,
                     gone: Some(token),
                     is_first: false,
                 };
-                self.tell(lock, news);
+                self.notify_keeper(lock, event);
             }
             // After a restore, the lock's next end must not bring the old token back.
             let is_settled = match state {
@@ -178,37 +181,37 @@ impl LockWatch<'_> {
         Ok(())
     }
 
-    fn tell(&self, lock: &str, news: LockNews) {
-        let above_gone = news.gone.map(|gone| Token(gone.0.saturating_add(1)));
-        let (reach, mut resources) = (above_gone.max(news.holder), Vec::new());
+    fn notify_keeper(&self, lock: &str, event: LockUpdate) {
+        let above_gone = event.gone.map(|gone| Token(gone.0.saturating_add(1)));
+        let (reach, mut resources) = (above_gone.max(event.holder), Vec::new());
         for (resource, known) in self.service.guarded.lock().get_mut(lock).into_iter().flatten() {
             resources.push((resource.clone(), reach > known.known_to));
             known.known_to = known.known_to.max(reach);
-            known.is_unheld = news.holder.is_none() && (news.is_first || known.is_unheld);
+            known.is_unheld = event.holder.is_none() && (event.is_first || known.is_unheld);
         }
         let evidence = &self.service.evidence;
-        reach.inspect(|reach| evidence.lock().note_issued(*reach));
+        reach.inspect(|reach| evidence.lock().record_issued(*reach));
         // With a ceiling, the marks of a free lock can be judged too.
         let latest = match self.has_ceilings {
             true => reach.or(Some(Token(0))),
-            false => news.holder.filter(|_| !self.are_lower_tokens_gone),
+            false => event.holder.filter(|_| !self.are_lower_tokens_gone),
         };
         for (resource, may_raise) in resources {
             if let Some(latest) = latest
                 && let Some(highest) = self.keeper.fences.highest_seen(&resource)
                 && latest < highest
             {
-                evidence.lock().note_stale(&resource, latest, highest);
+                evidence.lock().record_stale(&resource, latest, highest);
             }
-            self.keeper.shut_out(&resource, self.service.config.format, news);
+            self.keeper.shut_out(&resource, self.service.config.format, event);
             if may_raise {
-                self.keeper.shut_out_unjoined(&resource, news);
+                self.keeper.shut_out_unjoined(&resource, event);
             }
         }
     }
 
     /// Reads all locks that guard a mark. The pause after it leaves the service four fifths of its time.
-    async fn read_all(&mut self, observer: &mut dyn Observer) -> Result<(), Trouble> {
+    async fn read_all(&mut self, observer: &mut dyn LockObserver) -> Result<(), LockError> {
         sleep_until(self.next_read).await;
         let (began, locks) = (Instant::now(), self.guarding_locks());
         if locks.is_empty() {
@@ -217,7 +220,7 @@ impl LockWatch<'_> {
         for batch in locks.chunks(observer.batch_max()) {
             let states = observer.read(batch).await?;
             for (lock, state) in batch.iter().zip(states) {
-                self.see(lock.clone(), state);
+                self.apply_state(lock.clone(), state);
             }
         }
         self.next_read = Instant::now() + (began.elapsed() * 4).clamp(PAUSE, PAUSE_MAX);
@@ -228,12 +231,12 @@ impl LockWatch<'_> {
         self.service.guarded.lock().keys().cloned().collect()
     }
 
-    fn see(&mut self, lock: String, state: LockState) {
+    fn apply_state(&mut self, lock: String, state: LockState) {
         let format = self.service.config.format;
         let before = self.holders.get(&lock).copied();
         let (holder, gone) = match state {
-            LockState::Held(number) => {
-                let Some(holder) = number.as_token(format) else {
+            LockState::Held(lock_token) => {
+                let Some(holder) = lock_token.as_token(format) else {
                     return;
                 };
                 match self.are_lower_tokens_gone {
@@ -244,12 +247,12 @@ impl LockWatch<'_> {
             LockState::Free(last) => (None, before.max(last.and_then(|last| last.as_token(format)))),
             LockState::Unclear => return,
         };
-        let news = LockNews {
+        let event = LockUpdate {
             holder,
             gone,
             is_first: self.is_first && self.service.config.confirm,
         };
-        self.tell(&lock, news);
+        self.notify_keeper(&lock, event);
         match holder {
             Some(holder) => self.holders.insert(lock, holder),
             None => self.holders.remove(&lock),

@@ -9,8 +9,8 @@ use x509_parser::asn1_rs::Any;
 use x509_parser::prelude::{FromDer, ParsedExtension, X509Certificate, X509Error, X509Version};
 use x509_parser::public_key::PublicKey;
 
-use super::{Like, PROVIDER};
-use crate::net::tls_failure::{Refusal, USABLE_KEYS};
+use super::{CertRules, PROVIDER};
+use crate::net::tls_failure::{CertificateRefusal, USABLE_KEYS};
 
 pub(super) fn parsed(certificate: &[u8]) -> Result<X509Certificate<'_>, Error> {
     match X509Certificate::from_der(certificate) {
@@ -20,10 +20,10 @@ pub(super) fn parsed(certificate: &[u8]) -> Result<X509Certificate<'_>, Error> {
 }
 
 /// Whether a server may show this certificate as its own.
-pub(super) fn check_server(own: &X509Certificate<'_>, like: Like, now: UnixTime) -> Result<(), Error> {
+pub(super) fn check_server(own: &X509Certificate<'_>, rules: CertRules, now: UnixTime) -> Result<(), Error> {
     check_extensions(own)?;
     check_dates_and_purpose(own, now)?;
-    if like == Like::Go {
+    if rules == CertRules::Go {
         return Ok(());
     }
     let usage = own.key_usage().map_err(malformed)?.map(|usage| usage.value);
@@ -34,32 +34,32 @@ pub(super) fn check_server(own: &X509Certificate<'_>, like: Like, now: UnixTime)
     );
     let cause =
         "is not meant for a server; issue one with the keyUsage digitalSignature, and without nsCertType";
-    demand(is_for_tls && !is_of_other_type, own, cause)
+    ensure(is_for_tls && !is_of_other_type, own, cause)
 }
 
 /// Whether it may issue certificates. Its mark is `CA:TRUE`, which old roots lack.
 pub(super) fn check_authority(
     issuer: &X509Certificate<'_>,
     authorities_below: usize,
-    may_lack_mark: bool,
+    may_lack_ca_flag: bool,
     now: UnixTime,
 ) -> Result<(), Error> {
     check_dates_and_purpose(issuer, now)?;
-    let mark = issuer
+    let constraints = issuer
         .basic_constraints()
         .map_err(malformed)?
-        .map(|mark| mark.value);
+        .map(|constraints| constraints.value);
     let usage = issuer.key_usage().map_err(malformed)?;
-    let may_sign =
-        mark.map_or(may_lack_mark, |mark| mark.ca) && usage.is_none_or(|usage| usage.value.key_cert_sign());
-    demand(
+    let may_sign = constraints.map_or(may_lack_ca_flag, |constraints| constraints.ca)
+        && usage.is_none_or(|usage| usage.value.key_cert_sign());
+    ensure(
         may_sign,
         issuer,
         "may not issue certificates; use an authority with CA:TRUE and the keyUsage keyCertSign",
     )?;
-    let below_max = mark.and_then(|mark| mark.path_len_constraint);
+    let below_max = constraints.and_then(|constraints| constraints.path_len_constraint);
     let cause = "has more authorities below it than its pathlen allows; use a shorter chain";
-    demand(
+    ensure(
         below_max.is_none_or(|max| authorities_below <= max as usize),
         issuer,
         cause,
@@ -92,7 +92,7 @@ fn check_dates_and_purpose(certificate: &X509Certificate<'_>, now: UnixTime) -> 
     let purposes = certificate.extended_key_usage().map_err(malformed)?;
     let is_for_servers =
         purposes.is_none_or(|it| it.value.server_auth || (it.value.any && certificate.is_ca()));
-    demand(
+    ensure(
         is_for_servers,
         certificate,
         "is not meant for a server; issue one with the extendedKeyUsage serverAuth",
@@ -168,10 +168,13 @@ pub(super) fn refused(certificate: &X509Certificate<'_>, cause: &str) -> Error {
         .chars()
         .take(SUBJECT_CHARS_MAX)
         .collect();
-    CertificateError::Other(OtherError(Arc::new(Refusal(format!("{subject:?} {cause}"))))).into()
+    CertificateError::Other(OtherError(Arc::new(CertificateRefusal(format!(
+        "{subject:?} {cause}"
+    )))))
+    .into()
 }
 
-fn demand(holds: bool, certificate: &X509Certificate<'_>, cause: &str) -> Result<(), Error> {
+fn ensure(holds: bool, certificate: &X509Certificate<'_>, cause: &str) -> Result<(), Error> {
     if holds {
         Ok(())
     } else {

@@ -12,22 +12,22 @@ use super::certificate::{
     check_authority, check_extensions, check_issued_by, check_server, is_self_issued, is_version_1,
     limits_names, parsed, refused,
 };
-use super::{Like, PROVIDER};
+use super::{CertRules, PROVIDER};
 
 /// The path begins with `own`, and ends with one of `trusted`. `sent` are the server's further certificates.
 pub(super) fn find<'a>(
     own: &'a CertificateDer<'a>,
     sent: &'a [CertificateDer<'a>],
     trusted: &'a [CertificateDer<'a>],
-    like: Like,
+    rules: CertRules,
     now: UnixTime,
 ) -> Result<Vec<X509Certificate<'a>>, Error> {
     let path = vec![parsed(own)?];
-    check_server(&path[0], like, now)?;
-    let mut search = Search {
+    check_server(&path[0], rules, now)?;
+    let mut search = PathSearch {
         sent,
         trusted,
-        like,
+        rules,
         now,
         path,
         steps: 0,
@@ -38,16 +38,16 @@ pub(super) fn find<'a>(
     Ok(search.path)
 }
 
-struct Search<'a> {
+struct PathSearch<'a> {
     sent: &'a [CertificateDer<'a>],
     trusted: &'a [CertificateDer<'a>],
-    like: Like,
+    rules: CertRules,
     now: UnixTime,
     path: Vec<X509Certificate<'a>>,
     steps: usize,
 }
 
-impl<'a> Search<'a> {
+impl<'a> PathSearch<'a> {
     /// Tries each issuer of the path's last certificate. After an error, the path is as before.
     fn extend(&mut self) -> Result<(), Error> {
         let unknown = Error::from(CertificateError::UnknownIssuer);
@@ -63,7 +63,7 @@ impl<'a> Search<'a> {
                     return Err(cause);
                 }
                 self.path.push(issuer);
-                match self.go_on(is_trusted) {
+                match self.check_and_extend(is_trusted) {
                     Ok(()) => return Ok(()),
                     Err(error) if cause == unknown => cause = error,
                     Err(_) => {}
@@ -88,17 +88,17 @@ impl<'a> Search<'a> {
     }
 
     /// Checks the issuer that was just added, and completes the path.
-    fn go_on(&mut self, is_trusted: bool) -> Result<(), Error> {
+    fn check_and_extend(&mut self, is_trusted: bool) -> Result<(), Error> {
         let authorities_below = self.path.len() - 2;
         let (issued, issuer) = (&self.path[authorities_below], &self.path[authorities_below + 1]);
         check_issued_by(issued, issuer)?;
-        let may_lack_mark = is_trusted
-            && match self.like {
-                Like::Go => is_version_1(issuer),
+        let may_lack_ca_flag = is_trusted
+            && match self.rules {
+                CertRules::Go => is_version_1(issuer),
                 _ if is_version_1(issuer) => is_self_issued(issuer),
-                Like::Curl | Like::Database => matches!(issuer.key_usage(), Ok(Some(_))),
+                CertRules::Curl | CertRules::Database => matches!(issuer.key_usage(), Ok(Some(_))),
             };
-        check_authority(issuer, authorities_below, may_lack_mark, self.now)?;
+        check_authority(issuer, authorities_below, may_lack_ca_flag, self.now)?;
         if is_trusted {
             return self.confirm();
         }

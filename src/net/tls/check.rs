@@ -12,12 +12,12 @@ use rustls::{DigitallySignedStruct, Error, PeerMisbehaved, RootCertStore, Signat
 use x509_parser::prelude::{GeneralName, X509Certificate};
 
 use super::certificate::{check_key, check_signature, limits_names, parsed, refused};
-use super::files::{Contents, system_authorities};
-use super::{Like, PROVIDER, Unfit, chain};
+use super::files::{FileContents, system_authorities};
+use super::{CertRules, PROVIDER, TlsFileError, chain};
 
 /// What the client checks of the server's certificate. Each level includes the one before.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Checked {
+pub(crate) enum VerifyLevel {
     /// The connection is safe only from those who just listen.
     Nothing,
     Origin,
@@ -25,9 +25,9 @@ pub(crate) enum Checked {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Check {
-    like: Like,
-    checked: Checked,
+pub(crate) struct CertVerifier {
+    rules: CertRules,
+    level: VerifyLevel,
     /// A server may also show one of these as its own.
     trusted: Arc<[CertificateDer<'static>]>,
     /// The user has named the trusted certificates. They are not those of the machine.
@@ -35,18 +35,22 @@ pub(crate) struct Check {
     trusts_built_in: bool,
 }
 
-impl Check {
+impl CertVerifier {
     /// Trusts the `ca_file` of the contents, or else the machine's authorities.
-    pub(crate) fn new(contents: &Contents, like: Like, checked: Checked) -> Result<Check, Unfit> {
+    pub(crate) fn new(
+        contents: &FileContents,
+        rules: CertRules,
+        level: VerifyLevel,
+    ) -> Result<CertVerifier, TlsFileError> {
         let is_private = contents.get("ca_file").is_some();
-        let trusted = match checked {
-            Checked::Nothing => Vec::new(),
-            _ if is_private => contents.trusted(like)?,
+        let trusted = match level {
+            VerifyLevel::Nothing => Vec::new(),
+            _ if is_private => contents.trusted(rules)?,
             _ => system_authorities()?,
         };
-        Ok(Check {
-            like,
-            checked,
+        Ok(CertVerifier {
+            rules,
+            level,
             trusted: trusted.into(),
             is_private,
             trusts_built_in: false,
@@ -54,13 +58,19 @@ impl Check {
     }
 
     /// Also trusts the public authorities that are built into the program, so the machine needs none.
-    pub(crate) fn with_built_in(contents: &Contents, like: Like, checked: Checked) -> Result<Check, Unfit> {
-        let check = match Check::new(contents, like, checked) {
-            Err(_) if contents.get("ca_file").is_none() => Check::new(contents, like, Checked::Nothing)?,
+    pub(crate) fn with_built_in(
+        contents: &FileContents,
+        rules: CertRules,
+        level: VerifyLevel,
+    ) -> Result<CertVerifier, TlsFileError> {
+        let check = match CertVerifier::new(contents, rules, level) {
+            Err(_) if contents.get("ca_file").is_none() => {
+                CertVerifier::new(contents, rules, VerifyLevel::Nothing)?
+            }
             check => check?,
         };
-        Ok(Check {
-            checked,
+        Ok(CertVerifier {
+            level,
             trusts_built_in: true,
             ..check
         })
@@ -73,7 +83,7 @@ impl Check {
             .subject_alternative_name()
             .map_err(|_| rustls::CertificateError::BadEncoding)?;
         // libpq and MySQL look at the subject for a host name also if the certificate lists addresses.
-        let ignores_addresses = self.like == Like::Database && matches!(name, ServerName::DnsName(_));
+        let ignores_addresses = self.rules == CertRules::Database && matches!(name, ServerName::DnsName(_));
         let replaces_subject = |listed: &GeneralName<'_>| match listed {
             GeneralName::DNSName(_) | GeneralName::Invalid(..) => true,
             GeneralName::IPAddress(_) => !ignores_addresses,
@@ -86,10 +96,10 @@ impl Check {
             );
         }
         // Nothing has compared the subject with the limits of an authority.
-        let subject_counts = self.like != Like::Go && self.is_private && !path.iter().any(limits_names);
+        let subject_counts = self.rules != CertRules::Go && self.is_private && !path.iter().any(limits_names);
         // Of several common names, libpq reads the first and curl the last.
         let mut common = own.subject().iter_common_name();
-        let common = if self.like == Like::Curl {
+        let common = if self.rules == CertRules::Curl {
             common.last()
         } else {
             common.next()
@@ -107,7 +117,7 @@ impl Check {
     }
 }
 
-impl ServerCertVerifier for Check {
+impl ServerCertVerifier for CertVerifier {
     fn verify_server_cert(
         &self,
         own: &CertificateDer<'_>,
@@ -117,9 +127,9 @@ impl ServerCertVerifier for Check {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         check_key(&parsed(own)?)?;
-        if self.checked >= Checked::Origin {
-            match chain::find(own, sent, &self.trusted, self.like, now) {
-                Ok(path) if self.checked == Checked::OriginAndName => self.name(&path, name)?,
+        if self.level >= VerifyLevel::Origin {
+            match chain::find(own, sent, &self.trusted, self.rules, now) {
+                Ok(path) if self.level == VerifyLevel::OriginAndName => self.name(&path, name)?,
                 Ok(_) => {}
                 Err(_) if self.trusts_built_in && is_public(own, sent, now) => {
                     verify_server_name(&own.try_into()?, name)?;

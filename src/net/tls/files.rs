@@ -15,19 +15,19 @@ use rustls::sign::CertifiedKey;
 use siphasher::sip::SipHasher13;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::{Like, PROVIDER, Unfit};
+use super::{CertRules, PROVIDER, TlsFileError};
 use crate::net::tls_failure::USABLE_KEYS;
 
 /// What the files held at one moment, each with its key in the configuration.
-pub struct Contents(pub(crate) Vec<(&'static str, PathBuf, io::Result<Vec<u8>>)>);
+pub struct FileContents(pub(crate) Vec<(&'static str, PathBuf, io::Result<Vec<u8>>)>);
 
 /// Larger than any bundle of authorities.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-impl Contents {
-    pub fn read(files: &[(&'static str, PathBuf)]) -> Contents {
+impl FileContents {
+    pub fn read(files: &[(&'static str, PathBuf)]) -> FileContents {
         let read = files.iter().map(|(key, path)| (*key, path.clone(), read(path)));
-        Contents(read.collect())
+        FileContents(read.collect())
     }
 
     /// The file of this key: its path, and its bytes or why it can't be read. `None` where the key is not
@@ -38,7 +38,7 @@ impl Contents {
     }
 
     /// A hash of the contents.
-    pub fn print(&self) -> u64 {
+    pub fn fingerprint(&self) -> u64 {
         let mut hasher = SipHasher13::new();
         for (_, _, bytes) in &self.0 {
             match bytes {
@@ -53,20 +53,20 @@ impl Contents {
     }
 
     /// A problem of the file of `key`.
-    pub fn unfit(&self, key: &'static str, what: impl Display) -> Unfit {
+    pub fn error(&self, key: &'static str, what: impl Display) -> TlsFileError {
         let path = self.get(key).map(|(path, _)| path.display().to_string());
-        Unfit {
+        TlsFileError {
             key,
             what: format!("{}: {what}", path.unwrap_or_default()),
         }
     }
 
     /// The bytes in the file of `key`.
-    pub fn bytes(&self, key: &'static str) -> Result<&[u8], Unfit> {
+    pub fn bytes(&self, key: &'static str) -> Result<&[u8], TlsFileError> {
         match self.get(key) {
             Some((_, Ok(bytes))) => Ok(bytes),
-            Some((_, Err(error))) => Err(self.unfit(key, format!("the file can't be read: {error}"))),
-            None => Err(self.unfit(key, "no file is named")),
+            Some((_, Err(error))) => Err(self.error(key, format!("the file can't be read: {error}"))),
+            None => Err(self.error(key, "no file is named")),
         }
     }
 
@@ -74,7 +74,7 @@ impl Contents {
         &self,
         key: &'static str,
         skips_damaged: bool,
-    ) -> Result<Vec<CertificateDer<'static>>, Unfit> {
+    ) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
         let bytes = self.bytes(key)?;
         if matches!(X509Certificate::from_der(bytes), Ok(([], _))) {
             return Ok(vec![bytes.to_vec().into()]);
@@ -88,7 +88,7 @@ impl Contents {
                 Ok(certificate) => found.push(certificate),
                 Err(_) if skips_damaged => {}
                 Err(_) => {
-                    return Err(self.unfit(
+                    return Err(self.error(
                         key,
                         "it is not PEM: a certificate is damaged or cut off; copy it again",
                     ));
@@ -96,7 +96,7 @@ impl Contents {
             }
         }
         if found.is_empty() {
-            return Err(self.unfit(
+            return Err(self.error(
                 key,
                 "there is no certificate in it; it must be in PEM, with a line \"-----BEGIN CERTIFICATE-----\"",
             ));
@@ -105,9 +105,9 @@ impl Contents {
     }
 
     /// Whether a client can use those of its files that are here.
-    pub(crate) fn check_for_client(&self, like: Like) -> Result<(), Unfit> {
+    pub(crate) fn check_for_client(&self, rules: CertRules) -> Result<(), TlsFileError> {
         if self.get("ca_file").is_some() {
-            self.trusted(like)?;
+            self.trusted(rules)?;
         }
         if self.get("cert_file").is_some() {
             self.certified(&PROVIDER)?;
@@ -116,38 +116,38 @@ impl Contents {
     }
 
     /// The certificates in `ca_file`.
-    pub(super) fn trusted(&self, like: Like) -> Result<Vec<CertificateDer<'static>>, Unfit> {
-        let found = self.certificates("ca_file", like == Like::Go)?;
+    pub(super) fn trusted(&self, rules: CertRules) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
+        let found = self.certificates("ca_file", rules == CertRules::Go)?;
         let unreadable = found
             .iter()
             .filter(|one| RootCertStore::empty().add((*one).clone()).is_err())
             .count();
-        if unreadable == found.len() || (unreadable > 0 && like == Like::Curl) {
-            return Err(self.unfit("ca_file", "a certificate can't be read; copy it again"));
+        if unreadable == found.len() || (unreadable > 0 && rules == CertRules::Curl) {
+            return Err(self.error("ca_file", "a certificate can't be read; copy it again"));
         }
         Ok(found)
     }
 
-    fn key(&self) -> Result<PrivateKeyDer<'static>, Unfit> {
+    fn key(&self) -> Result<PrivateKeyDer<'static>, TlsFileError> {
         let bytes = self.bytes("key_file")?;
         let blocks = blocks(bytes);
         let labelled = blocks
             .iter()
             .find_map(|block| PrivateKeyDer::from_pem_slice(block.as_bytes()).ok());
         // As in Go, the bytes tell the format. Some tools write the label of another one.
-        let told = PrivateKeyDer::try_from(
+        let detected = PrivateKeyDer::try_from(
             labelled
                 .as_ref()
                 .map_or(bytes, PrivateKeyDer::secret_der)
                 .to_vec(),
         );
-        told.ok().or(labelled).ok_or_else(|| {
+        detected.ok().or(labelled).ok_or_else(|| {
             let what = if blocks.iter().any(|block| block.contains("ENCRYPTED")) {
                 "the key has a passphrase; write a copy without it: openssl pkey -in FILE -out COPY"
             } else {
                 "there is no private key in it; it must be in PEM, as PKCS#8, PKCS#1 or SEC1, and without a passphrase"
             };
-            self.unfit("key_file", what)
+            self.error("key_file", what)
         })
     }
 
@@ -155,16 +155,16 @@ impl Contents {
     pub fn pair(
         &self,
         provider: &Arc<CryptoProvider>,
-    ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>, i64), Unfit> {
+    ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>, i64), TlsFileError> {
         let (own, not_after) = self.certified(provider)?;
         Ok((own.cert, self.key()?, not_after))
     }
 
     /// Only the peer judges our certificate. rustls would refuse one of version 1 while it compares the keys.
-    pub(super) fn certified(&self, provider: &CryptoProvider) -> Result<(CertifiedKey, i64), Unfit> {
+    pub(super) fn certified(&self, provider: &CryptoProvider) -> Result<(CertifiedKey, i64), TlsFileError> {
         let chain = self.certificates("cert_file", false)?;
         let key = provider.key_provider.load_private_key(self.key()?).map_err(|_| {
-            self.unfit(
+            self.error(
                 "key_file",
                 format!(
                     "the key can't be used; it must be {USABLE_KEYS}, and a curve must be given by its name"
@@ -172,12 +172,12 @@ impl Contents {
             )
         })?;
         let (_, own) = X509Certificate::from_der(&chain[0])
-            .map_err(|error| self.unfit("cert_file", format!("the certificate can't be read: {error}")))?;
+            .map_err(|error| self.error("cert_file", format!("the certificate can't be read: {error}")))?;
         if key
             .public_key()
             .is_some_and(|public| public.as_ref() != own.public_key().raw)
         {
-            return Err(self.unfit(
+            return Err(self.error(
                 "key_file",
                 "the key does not belong to the certificate in cert_file",
             ));
@@ -218,18 +218,18 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 /// The authorities in a file.
-pub fn authorities(contents: &Contents, key: &'static str) -> Result<RootCertStore, Unfit> {
+pub fn authorities(contents: &FileContents, key: &'static str) -> Result<RootCertStore, TlsFileError> {
     let mut roots = RootCertStore::empty();
     for certificate in contents.certificates(key, false)? {
         roots
             .add(certificate)
-            .map_err(|error| contents.unfit(key, format!("a certificate can't be read: {error}")))?;
+            .map_err(|error| contents.error(key, format!("a certificate can't be read: {error}")))?;
     }
     Ok(roots)
 }
 
 /// The authorities that this machine trusts.
-pub fn system_authorities() -> Result<Vec<CertificateDer<'static>>, Unfit> {
+pub fn system_authorities() -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
     let found = rustls_native_certs::load_native_certs();
     if !found.certs.is_empty() {
         return Ok(found.certs);
@@ -238,7 +238,7 @@ pub fn system_authorities() -> Result<Vec<CertificateDer<'static>>, Unfit> {
         .errors
         .first()
         .map_or_else(String::new, |error| format!(" ({error})"));
-    Err(Unfit {
+    Err(TlsFileError {
         key: "ca_file",
         what: format!(
             "this machine has no CA certificates{why}, so no store could be trusted; install them \

@@ -7,26 +7,26 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 
-use super::files::Contents;
-use super::{Refreshed, Unfit, Watched};
+use super::files::FileContents;
+use super::{RefreshOutcome, TlsFileError, WatchedFiles};
 
 /// The configuration in use, and what is needed to make it again.
 pub struct FromFiles<C> {
     /// The files, each with its key in the configuration of fencegate.
     files: Vec<(&'static str, PathBuf)>,
-    make: Box<Make<C>>,
-    now: RwLock<(Arc<C>, Option<i64>)>,
-    seen: Mutex<Seen>,
+    make: Box<BuildFn<C>>,
+    current: RwLock<(Arc<C>, Option<i64>)>,
+    seen: Mutex<SeenFingerprints>,
     only_when_steady: bool,
 }
 
 /// A configuration, and when its certificate expires.
-pub type Made<C> = Result<(C, Option<i64>), Unfit>;
+pub type BuildResult<C> = Result<(C, Option<i64>), TlsFileError>;
 
-type Make<C> = dyn Fn(&Contents) -> Made<C> + Send + Sync;
+type BuildFn<C> = dyn Fn(&FileContents) -> BuildResult<C> + Send + Sync;
 
 /// Which contents were looked at.
-struct Seen {
+struct SeenFingerprints {
     /// The contents that were taken or refused last.
     judged: u64,
     /// The contents that did not fit at the last look. Perhaps only some of the files have been replaced yet.
@@ -36,19 +36,19 @@ struct Seen {
 impl<C> FromFiles<C> {
     pub fn new(
         files: impl IntoIterator<Item = (&'static str, Option<PathBuf>)>,
-        make: impl Fn(&Contents) -> Made<C> + Send + Sync + 'static,
-    ) -> Result<FromFiles<C>, Unfit> {
+        make: impl Fn(&FileContents) -> BuildResult<C> + Send + Sync + 'static,
+    ) -> Result<FromFiles<C>, TlsFileError> {
         let named = files.into_iter().filter_map(|(key, path)| Some((key, path?)));
         let files: Vec<_> = named.collect();
-        let contents = Contents::read(&files);
+        let contents = FileContents::read(&files);
         let (config, not_after) = make(&contents)?;
         Ok(FromFiles {
             files,
             make: Box::new(make),
             only_when_steady: false,
-            now: RwLock::new((Arc::new(config), not_after)),
-            seen: Mutex::new(Seen {
-                judged: contents.print(),
+            current: RwLock::new((Arc::new(config), not_after)),
+            seen: Mutex::new(SeenFingerprints {
+                judged: contents.fingerprint(),
                 suspect: None,
             }),
         })
@@ -69,44 +69,44 @@ impl<C> FromFiles<C> {
     }
 
     pub fn get(&self) -> Arc<C> {
-        Arc::clone(&self.now.read().0)
+        Arc::clone(&self.current.read().0)
     }
 }
 
-impl<C: Send + Sync> Watched for FromFiles<C> {
+impl<C: Send + Sync> WatchedFiles for FromFiles<C> {
     /// Contents that fit are taken at once. Others are refused only if they are the same at the next look,
     /// because a certificate and its key are replaced one after the other.
-    fn refresh(&self) -> Refreshed {
+    fn refresh(&self) -> RefreshOutcome {
         let mut seen = self.seen.lock();
-        let contents = Contents::read(&self.files);
-        let print = contents.print();
-        if print == seen.judged {
+        let contents = FileContents::read(&self.files);
+        let fingerprint = contents.fingerprint();
+        if fingerprint == seen.judged {
             seen.suspect = None;
-            return Refreshed::Same;
+            return RefreshOutcome::Same;
         }
-        if self.only_when_steady && seen.suspect.replace(print) != Some(print) {
-            return Refreshed::Same;
+        if self.only_when_steady && seen.suspect.replace(fingerprint) != Some(fingerprint) {
+            return RefreshOutcome::Same;
         }
         let refreshed = match (self.make)(&contents) {
             Ok((config, not_after)) => {
-                *self.now.write() = (Arc::new(config), not_after);
-                Refreshed::Taken
+                *self.current.write() = (Arc::new(config), not_after);
+                RefreshOutcome::Taken
             }
-            Err(_) if seen.suspect != Some(print) => {
-                seen.suspect = Some(print);
-                return Refreshed::Same;
+            Err(_) if seen.suspect != Some(fingerprint) => {
+                seen.suspect = Some(fingerprint);
+                return RefreshOutcome::Same;
             }
-            Err(unfit) => Refreshed::Refused(unfit),
+            Err(error) => RefreshOutcome::Refused(error),
         };
-        *seen = Seen {
-            judged: print,
+        *seen = SeenFingerprints {
+            judged: fingerprint,
             suspect: None,
         };
         refreshed
     }
 
     fn not_after(&self) -> Option<i64> {
-        self.now.read().1
+        self.current.read().1
     }
 }
 

@@ -22,14 +22,14 @@ use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection};
 use tokio::net::TcpStream;
 
-pub(crate) use self::check::{Check, Checked};
-pub use self::files::Contents;
+pub(crate) use self::check::{CertVerifier, VerifyLevel};
+pub use self::files::FileContents;
 use self::files::authorities;
 pub(crate) use self::files::system_authorities;
+use self::from_files::BuildResult;
 pub use self::from_files::FromFiles;
-use self::from_files::Made;
 pub use self::names::names;
-use super::{Session, Stream};
+use super::{NetStream, TlsSession};
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> =
     LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
@@ -37,14 +37,14 @@ static PROVIDER: LazyLock<Arc<CryptoProvider>> =
 /// Why a file can't be used.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{what}")]
-pub struct Unfit {
+pub struct TlsFileError {
     /// The key of the configuration that names the file.
     pub key: &'static str,
     /// What is wrong with it, and what would be right.
     pub what: String,
 }
 
-impl Unfit {
+impl TlsFileError {
     /// The text for a client whose options for `ca_file` and `cert_file` have these names.
     pub(crate) fn for_options(&self, ca: &str, cert: &str) -> String {
         self.what.replace("ca_file", ca).replace("cert_file", cert)
@@ -53,7 +53,7 @@ impl Unfit {
 
 /// The client whose rules for certificates apply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Like {
+pub(crate) enum CertRules {
     /// kubectl, etcdctl and consul.
     Go,
     /// curl with OpenSSL. It also stands for redis-cli, which checks no name.
@@ -64,20 +64,20 @@ pub(crate) enum Like {
 
 /// The result of a look at the files.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Refreshed {
+pub enum RefreshOutcome {
     /// There is nothing new.
     Same,
     /// The files have changed, and new connections use them.
     Taken,
     /// The files have changed and can't be used, so the earlier contents stay in use. This comes once for
     /// each change.
-    Refused(Unfit),
+    Refused(TlsFileError),
 }
 
 /// Files that are looked at from time to time.
-pub trait Watched: Send + Sync + fmt::Debug {
+pub trait WatchedFiles: Send + Sync + fmt::Debug {
     /// Looks at the files, and takes them if they have changed and fit.
-    fn refresh(&self) -> Refreshed;
+    fn refresh(&self) -> RefreshOutcome;
 
     /// When the certificate in use expires, in seconds since 1970; `None` where there is none.
     fn not_after(&self) -> Option<i64>;
@@ -85,7 +85,7 @@ pub trait Watched: Send + Sync + fmt::Debug {
 
 /// A listener's files.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ServerFiles {
+pub struct ServerTlsFiles {
     /// The certificate, and those between it and its authority.
     pub cert: PathBuf,
     /// Its key.
@@ -109,8 +109,8 @@ impl ServerTls {
     /// Reads the files. `alpn` are the protocols that can be spoken inside of TLS, the best one first.
     ///
     /// # Errors
-    /// [`Unfit`].
-    pub fn load(files: ServerFiles, alpn: &'static [&'static [u8]]) -> Result<ServerTls, Unfit> {
+    /// [`TlsFileError`].
+    pub fn load(files: ServerTlsFiles, alpn: &'static [&'static [u8]]) -> Result<ServerTls, TlsFileError> {
         let files = [
             ("cert_file", Some(files.cert)),
             ("key_file", Some(files.key)),
@@ -130,14 +130,14 @@ impl ServerTls {
     ///
     /// # Errors
     /// Those of the socket, and `InvalidData` where the client's TLS or certificate is not accepted.
-    pub async fn accept(&self, socket: TcpStream) -> io::Result<Stream> {
+    pub async fn accept(&self, socket: TcpStream) -> io::Result<NetStream> {
         let tls = ServerConnection::new(Arc::clone(&self.held.get().config)).map_err(io::Error::other)?;
-        Ok(Stream::tls(Session::open(socket, tls.into()).await?))
+        Ok(NetStream::tls(TlsSession::open(socket, tls.into()).await?))
     }
 }
 
-impl Watched for ServerTls {
-    fn refresh(&self) -> Refreshed {
+impl WatchedFiles for ServerTls {
+    fn refresh(&self) -> RefreshOutcome {
         self.held.refresh()
     }
 
@@ -146,7 +146,7 @@ impl Watched for ServerTls {
     }
 }
 
-fn server_config(contents: &Contents, alpn: &[&[u8]]) -> Made<ServerSetup> {
+fn server_config(contents: &FileContents, alpn: &[&[u8]]) -> BuildResult<ServerSetup> {
     let (own, not_after) = contents.certified(&PROVIDER)?;
     let certificate = own.cert[0].to_vec();
     let builder = ServerConfig::builder_with_provider(Arc::clone(&PROVIDER))
@@ -158,7 +158,7 @@ fn server_config(contents: &Contents, alpn: &[&[u8]]) -> Made<ServerSetup> {
             let roots = Arc::new(authorities(contents, "client_ca_file")?);
             let verifier = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&PROVIDER))
                 .build()
-                .map_err(|error| contents.unfit("client_ca_file", error))?;
+                .map_err(|error| contents.error("client_ca_file", error))?;
             builder.with_client_cert_verifier(verifier)
         }
     };
@@ -175,7 +175,7 @@ fn server_config(contents: &Contents, alpn: &[&[u8]]) -> Made<ServerSetup> {
 
 /// A backend's files.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct ClientFiles {
+pub struct ClientTlsFiles {
     /// The authorities that the backend's certificate must come from; the system's if left out.
     pub ca: Option<PathBuf>,
     /// The certificate that the backend is shown, and its key.
@@ -184,14 +184,14 @@ pub struct ClientFiles {
     pub alpn: Option<&'static str>,
 }
 
-impl ClientFiles {
-    pub(crate) fn read(&self) -> Contents {
+impl ClientTlsFiles {
+    pub(crate) fn read(&self) -> FileContents {
         let named = self
             .clone()
             .by_key()
             .into_iter()
             .filter_map(|(key, path)| Some((key, path?)));
-        Contents::read(&named.collect::<Vec<_>>())
+        FileContents::read(&named.collect::<Vec<_>>())
     }
 
     fn by_key(self) -> [(&'static str, Option<PathBuf>); 3] {
@@ -207,40 +207,40 @@ pub struct ClientTls {
     name: Option<ServerName<'static>>,
     held: Arc<FromFiles<ClientConfig>>,
     /// What it was loaded with beside its files, and its protocol for ALPN. `None` if it has no files to compare.
-    settings: Option<(Like, Checked, &'static str)>,
+    settings: Option<(CertRules, VerifyLevel, &'static str)>,
 }
 
 impl ClientTls {
     /// Reads the files. `name` is what the backend's certificate must be for: a name, or an address.
     ///
     /// # Errors
-    /// [`Unfit`].
-    pub fn load(files: ClientFiles, name: &str) -> Result<ClientTls, Unfit> {
-        ClientTls::load_checking(Like::Curl, Checked::OriginAndName, files, name)
+    /// [`TlsFileError`].
+    pub fn load(files: ClientTlsFiles, name: &str) -> Result<ClientTls, TlsFileError> {
+        ClientTls::load_checking(CertRules::Curl, VerifyLevel::OriginAndName, files, name)
     }
 
     /// Takes each certificate of a private authority, as a database's own client does with `verify-ca`. The server still
     /// gets the name.
-    pub(crate) fn load_for_any_name(files: ClientFiles, name: &str) -> Result<ClientTls, Unfit> {
-        let checked = match files.ca {
-            Some(_) => Checked::Origin,
-            None => Checked::OriginAndName,
+    pub(crate) fn load_for_any_name(files: ClientTlsFiles, name: &str) -> Result<ClientTls, TlsFileError> {
+        let level = match files.ca {
+            Some(_) => VerifyLevel::Origin,
+            None => VerifyLevel::OriginAndName,
         };
-        ClientTls::load_checking(Like::Database, checked, files, name)
+        ClientTls::load_checking(CertRules::Database, level, files, name)
     }
 
     fn load_checking(
-        like: Like,
-        checked: Checked,
-        files: ClientFiles,
+        rules: CertRules,
+        level: VerifyLevel,
+        files: ClientTlsFiles,
         name: &str,
-    ) -> Result<ClientTls, Unfit> {
+    ) -> Result<ClientTls, TlsFileError> {
         let name = server_name(name)?;
-        let check = move |contents: &Contents| Check::new(contents, like, checked);
+        let check = move |contents: &FileContents| CertVerifier::new(contents, rules, level);
         let system = files
             .ca
             .is_none()
-            .then(|| check(&Contents(Vec::new())))
+            .then(|| check(&FileContents(Vec::new())))
             .transpose()?;
         let alpn = files.alpn.unwrap_or("http/1.1");
         let held = FromFiles::new(files.by_key(), move |contents| {
@@ -253,18 +253,18 @@ impl ClientTls {
         Ok(ClientTls {
             name: Some(name),
             held: Arc::new(held),
-            settings: Some((like, checked, alpn)),
+            settings: Some((rules, level, alpn)),
         })
     }
 
     /// From contents that never change, under the keys `ca_file`, `cert_file` and `key_file`. Without a `name`, it is
     /// for any host.
     pub(crate) fn of_contents(
-        contents: Contents,
-        check: Check,
+        contents: FileContents,
+        check: CertVerifier,
         name: Option<&str>,
         alpn: Option<&'static str>,
-    ) -> Result<ClientTls, Unfit> {
+    ) -> Result<ClientTls, TlsFileError> {
         let name = name.map(server_name).transpose()?;
         let held = Arc::new(FromFiles::new([], move |_| {
             client_config(&contents, check.clone(), alpn)
@@ -305,7 +305,7 @@ impl ClientTls {
     ///
     /// # Errors
     /// The same.
-    pub async fn upgrade(&self, stream: Stream) -> io::Result<Stream> {
+    pub async fn upgrade(&self, stream: NetStream) -> io::Result<NetStream> {
         self.connect(stream.into_tcp().ok_or(io::ErrorKind::Unsupported)?)
             .await
     }
@@ -314,7 +314,7 @@ impl ClientTls {
     ///
     /// # Errors
     /// Those of the socket, and `InvalidData` where the backend's TLS or certificate is not accepted.
-    pub async fn connect(&self, socket: TcpStream) -> io::Result<Stream> {
+    pub async fn connect(&self, socket: TcpStream) -> io::Result<NetStream> {
         let nameless = || {
             io::Error::new(
                 io::ErrorKind::InvalidData,
@@ -323,12 +323,12 @@ impl ClientTls {
         };
         let name = self.name.clone().ok_or_else(nameless)?;
         let tls = ClientConnection::new(self.held.get(), name).map_err(io::Error::other)?;
-        Ok(Stream::tls(Session::open(socket, tls.into()).await?))
+        Ok(NetStream::tls(TlsSession::open(socket, tls.into()).await?))
     }
 }
 
-impl Watched for ClientTls {
-    fn refresh(&self) -> Refreshed {
+impl WatchedFiles for ClientTls {
+    fn refresh(&self) -> RefreshOutcome {
         self.held.refresh()
     }
 
@@ -338,17 +338,21 @@ impl Watched for ClientTls {
 }
 
 /// A name in DNS, or an address without brackets.
-fn server_name(name: &str) -> Result<ServerName<'static>, Unfit> {
+fn server_name(name: &str) -> Result<ServerName<'static>, TlsFileError> {
     if let Ok(ip) = name.parse::<IpAddr>() {
         return Ok(ServerName::IpAddress(ip.into()));
     }
-    ServerName::try_from(name.to_owned()).map_err(|_| Unfit {
+    ServerName::try_from(name.to_owned()).map_err(|_| TlsFileError {
         key: "server_name",
         what: format!("{name:?} is neither a DNS name nor an IP address, so no certificate can match it"),
     })
 }
 
-fn client_config(contents: &Contents, check: Check, alpn: Option<&str>) -> Made<ClientConfig> {
+fn client_config(
+    contents: &FileContents,
+    check: CertVerifier,
+    alpn: Option<&str>,
+) -> BuildResult<ClientConfig> {
     let builder = ClientConfig::builder_with_provider(Arc::clone(&PROVIDER))
         .with_safe_default_protocol_versions()
         .expect("the provider knows the versions that it comes with")

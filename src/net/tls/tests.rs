@@ -8,9 +8,9 @@ use std::sync::Arc;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use tokio::net::TcpStream;
 
-use super::{ClientFiles, ClientTls, Refreshed, ServerFiles, ServerTls, Watched};
-use crate::base::Buf;
-use crate::net::Stream;
+use super::{ClientTls, ClientTlsFiles, RefreshOutcome, ServerTls, ServerTlsFiles, WatchedFiles};
+use crate::base::ByteBuf;
+use crate::net::NetStream;
 
 /// A folder with an authority and a certificate of its for `localhost` and both loopback addresses.
 struct Folder {
@@ -50,8 +50,8 @@ impl Folder {
         ServerTls::load(self.server_files(), &[b"http/1.1"]).unwrap()
     }
 
-    fn server_files(&self) -> ServerFiles {
-        ServerFiles {
+    fn server_files(&self) -> ServerTlsFiles {
+        ServerTlsFiles {
             cert: self.at("cert.pem"),
             key: self.at("key.pem"),
             client_ca: None,
@@ -59,7 +59,7 @@ impl Folder {
     }
 
     fn client(&self) -> ClientTls {
-        let files = ClientFiles {
+        let files = ClientTlsFiles {
             ca: Some(self.at("ca.pem")),
             pair: None,
             alpn: None,
@@ -68,7 +68,7 @@ impl Folder {
     }
 
     /// Both ends of a connection: ours as the client, and a blocking one as the server.
-    async fn pair_of_ends(&self) -> (Stream, Blocking) {
+    async fn pair_of_ends(&self) -> (NetStream, Blocking) {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let address = listener.local_addr().unwrap();
         let config = Arc::clone(&self.server().held.get().config);
@@ -94,7 +94,7 @@ impl Blocking {
     }
 }
 
-async fn read(stream: &mut Stream, buf: &mut Buf) -> io::Result<usize> {
+async fn read(stream: &mut NetStream, buf: &mut ByteBuf) -> io::Result<usize> {
     loop {
         std::future::poll_fn(|cx| stream.poll_read_ready(cx)).await;
         match stream.try_read(buf, usize::MAX) {
@@ -104,7 +104,7 @@ async fn read(stream: &mut Stream, buf: &mut Buf) -> io::Result<usize> {
     }
 }
 
-async fn write_all(stream: &mut Stream, mut bytes: &[u8]) {
+async fn write_all(stream: &mut NetStream, mut bytes: &[u8]) {
     while !bytes.is_empty() {
         match stream.try_write(bytes) {
             Ok(taken) => bytes = &bytes[taken..],
@@ -141,7 +141,7 @@ async fn bytes_of_every_size_arrive_unchanged_both_ways() {
     for size in SIZES {
         let body = pattern(size);
         write_all(&mut near, &body).await;
-        let mut back = Buf::default();
+        let mut back = ByteBuf::default();
         while back.len() < size {
             assert!(read(&mut near, &mut back).await.unwrap() > 0);
         }
@@ -158,7 +158,7 @@ async fn an_end_without_tls_own_word_is_no_end() {
     far.0.flush().unwrap();
     // The socket ends, and TLS has not.
     far.0.sock.shutdown(std::net::Shutdown::Write).unwrap();
-    let mut came = Buf::default();
+    let mut came = ByteBuf::default();
     assert_eq!(read(&mut near, &mut came).await.unwrap(), 4);
     let error = read(&mut near, &mut came).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::UnexpectedEof);
@@ -171,7 +171,7 @@ async fn an_end_in_order_is_heard_behind_the_last_byte() {
     far.0.write_all(b"all").unwrap();
     far.0.conn.send_close_notify();
     far.0.flush().unwrap();
-    let mut came = Buf::default();
+    let mut came = ByteBuf::default();
     assert_eq!(read(&mut near, &mut came).await.unwrap(), 3);
     assert_eq!(read(&mut near, &mut came).await.unwrap(), 0);
     assert!(
@@ -277,7 +277,7 @@ async fn messages_of_tls_own_never_hide_that_a_record_has_left() {
     far.0.conn.refresh_traffic_keys().unwrap();
     far.0.conn.write_tls(&mut far.0.sock).unwrap();
     std::future::poll_fn(|cx| near.poll_read_ready(cx)).await;
-    let nothing = near.try_read(&mut Buf::default(), usize::MAX).unwrap_err();
+    let nothing = near.try_read(&mut ByteBuf::default(), usize::MAX).unwrap_err();
     assert_eq!(nothing.kind(), ErrorKind::WouldBlock);
     let read = tokio::task::spawn_blocking(move || {
         let mut came = vec![0; 8 << 20];
@@ -301,9 +301,9 @@ async fn a_connection_dropped_at_rest_is_ended_in_order() {
 }
 
 /// Looks twice, as a change that doesn't fit is judged at the second look.
-fn look(watched: &dyn Watched) -> Refreshed {
+fn refresh_twice(watched: &dyn WatchedFiles) -> RefreshOutcome {
     match watched.refresh() {
-        Refreshed::Same => watched.refresh(),
+        RefreshOutcome::Same => watched.refresh(),
         other => other,
     }
 }
@@ -313,14 +313,14 @@ fn a_pair_replaced_one_after_the_other_is_taken_when_it_fits() {
     let folder = Folder::new();
     let server = folder.server();
     let (before, (cert, key)) = (server.held.get(), folder.pair());
-    assert_eq!(look(&server), Refreshed::Same);
+    assert_eq!(refresh_twice(&server), RefreshOutcome::Same);
     std::fs::write(folder.at("cert.pem"), cert).unwrap();
-    assert_eq!(server.refresh(), Refreshed::Same, "perhaps the key follows");
+    assert_eq!(server.refresh(), RefreshOutcome::Same, "perhaps the key follows");
     assert!(Arc::ptr_eq(&before, &server.held.get()));
     std::fs::write(folder.at("key.pem"), key).unwrap();
-    assert_eq!(server.refresh(), Refreshed::Taken);
+    assert_eq!(server.refresh(), RefreshOutcome::Taken);
     assert!(!Arc::ptr_eq(&before, &server.held.get()));
-    assert_eq!(look(&server), Refreshed::Same);
+    assert_eq!(refresh_twice(&server), RefreshOutcome::Same);
 }
 
 #[test]
@@ -337,21 +337,21 @@ fn files_that_do_not_fit_are_refused_once_and_the_old_pair_stays() {
         ("cert.pem", Vec::new()),
     ] {
         std::fs::write(folder.at(name), broken).unwrap();
-        let Refreshed::Refused(unfit) = look(&server) else {
+        let RefreshOutcome::Refused(invalid) = refresh_twice(&server) else {
             panic!("{name} was not refused");
         };
         assert!(
-            unfit.what.contains(folder.folder.path().to_str().unwrap()),
-            "{unfit}"
+            invalid.what.contains(folder.folder.path().to_str().unwrap()),
+            "{invalid}"
         );
-        assert_eq!(look(&server), Refreshed::Same, "once");
+        assert_eq!(refresh_twice(&server), RefreshOutcome::Same, "once");
     }
     std::fs::remove_file(folder.at("cert.pem")).unwrap();
-    assert!(matches!(look(&server), Refreshed::Refused(unfit) if unfit.key == "cert_file"));
+    assert!(matches!(refresh_twice(&server), RefreshOutcome::Refused(invalid) if invalid.key == "cert_file"));
     assert!(Arc::ptr_eq(&before, &server.held.get()));
     std::fs::write(folder.at("cert.pem"), good_cert).unwrap();
     std::fs::write(folder.at("key.pem"), good_key).unwrap();
-    assert_eq!(look(&server), Refreshed::Taken);
+    assert_eq!(refresh_twice(&server), RefreshOutcome::Taken);
 }
 
 #[test]
@@ -368,21 +368,21 @@ fn a_swapped_symlink_is_a_change() {
         std::fs::rename(folder.at("new"), folder.at("data")).unwrap();
     };
     link("1");
-    let files = ServerFiles {
+    let files = ServerTlsFiles {
         cert: folder.at("data/cert.pem"),
         key: folder.at("data/key.pem"),
         client_ca: None,
     };
     let server = ServerTls::load(files, &[]).unwrap();
-    assert_eq!(look(&server), Refreshed::Same);
+    assert_eq!(refresh_twice(&server), RefreshOutcome::Same);
     link("2");
-    assert_eq!(server.refresh(), Refreshed::Taken);
+    assert_eq!(server.refresh(), RefreshOutcome::Taken);
 }
 
 #[test]
 fn what_is_wrong_with_a_file_is_said_of_its_key() {
     let folder = Folder::new();
-    let load = |change: &dyn Fn(&mut ServerFiles)| {
+    let load = |change: &dyn Fn(&mut ServerTlsFiles)| {
         let mut files = folder.server_files();
         change(&mut files);
         ServerTls::load(files, &[]).unwrap_err()
@@ -415,7 +415,7 @@ fn what_is_wrong_with_a_file_is_said_of_its_key() {
         "client_ca_file"
     );
     assert_eq!(
-        ClientTls::load(ClientFiles::default(), "a b").unwrap_err().key,
+        ClientTls::load(ClientTlsFiles::default(), "a b").unwrap_err().key,
         "server_name"
     );
 }

@@ -6,41 +6,41 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
-use super::{Event, Events, FOLLOWERS_MAX, Happening, Position, Remarks, State};
+use super::{EventBus, EventPosition, EventRemarks, EventRing, FOLLOWERS_MAX, GateEvent, GateEventKind};
 
 /// A client that listens. When the value is dropped, the client has left.
 #[derive(Debug)]
-pub struct Follower {
-    events: Events,
+pub struct EventSubscriber {
+    events: EventBus,
     id: u64,
     /// The last event that was seen, or missed.
     seen: u64,
     /// The events that the client missed before it came.
-    missed: Option<Gap>,
+    missed: Option<EventGap>,
     /// Whether the client knows the present ownership. It learns that after the events that it had missed, so
     /// that the latest state comes last.
-    greeted: bool,
+    knows_ownership: bool,
 }
 
 /// What a listener gets.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Note {
+pub enum SubscriberMessage {
     /// An event.
-    Event(Arc<Event>),
+    Event(Arc<GateEvent>),
     /// What this instance is now, for a client that has just come. `at_ms` is when the instance became that.
     Ownership {
         /// In milliseconds since 1970.
         at_ms: u64,
-        /// A [`Happening::Ownership`].
-        what: Happening,
+        /// A [`GateEventKind::Ownership`].
+        what: GateEventKind,
     },
     /// Events that the listener will not see.
-    Missed(Gap),
+    Missed(EventGap),
 }
 
 /// A gap in what a listener sees.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Gap {
+pub enum EventGap {
     /// The listener came back too late for this number of events.
     NotKept(u64),
     /// The listener came back after a time in which no events were kept, or from another run. The number of
@@ -50,11 +50,11 @@ pub enum Gap {
     TooSlow(u64),
 }
 
-impl Events {
+impl EventBus {
     /// Begins to listen: to new events, or to those after `since`, as far as they are kept. `None` if
     /// [`FOLLOWERS_MAX`] clients listen already. `since` is `Some(None)` for a position that can't be read.
     #[must_use]
-    pub fn follow(&self, since: Option<Option<Position>>) -> Option<Follower> {
+    pub fn follow(&self, since: Option<Option<EventPosition>>) -> Option<EventSubscriber> {
         let mut state = self.0.state.lock();
         if state.followers >= FOLLOWERS_MAX {
             return None;
@@ -67,19 +67,19 @@ impl Events {
         state.next_follower += 1;
         let (seen, missed) = match since {
             None => (state.next - 1, None),
-            Some(position) => state.resume(position.filter(|place| place.run == self.0.run)),
+            Some(position) => state.resume(position.filter(|position| position.run == self.0.run)),
         };
-        Some(Follower {
+        Some(EventSubscriber {
             events: self.clone(),
             id: state.next_follower,
             seen,
             missed,
-            greeted: false,
+            knows_ownership: false,
         })
     }
 }
 
-impl State {
+impl EventRing {
     /// The number of the oldest event that is kept.
     fn oldest(&self) -> u64 {
         self.next - self.kept.len() as u64
@@ -87,46 +87,49 @@ impl State {
 
     /// The last event that a listener counts as seen if it had seen everything up to `position`, and the gap
     /// between the two.
-    fn resume(&self, position: Option<Position>) -> (u64, Option<Gap>) {
+    fn resume(&self, position: Option<EventPosition>) -> (u64, Option<EventGap>) {
         let oldest = self.oldest();
-        match position.map(|place| place.sequence) {
-            Some(seen) if seen >= self.next => (oldest - 1, Some(Gap::Unknown)),
+        match position.map(|position| position.sequence) {
+            Some(seen) if seen >= self.next => (oldest - 1, Some(EventGap::Unknown)),
             Some(seen) if seen + 1 >= oldest && seen + 1 >= self.counted_from => (seen, None),
             Some(seen) if seen + 1 >= self.counted_from => {
-                (oldest - 1, Some(Gap::NotKept(oldest - 1 - seen)))
+                (oldest - 1, Some(EventGap::NotKept(oldest - 1 - seen)))
             }
-            Some(_) | None => (oldest - 1, Some(Gap::Unknown)),
+            Some(_) | None => (oldest - 1, Some(EventGap::Unknown)),
         }
     }
 
-    fn after(&self, seen: u64) -> Option<&(Arc<Event>, Remarks)> {
+    fn after(&self, seen: u64) -> Option<&(Arc<GateEvent>, EventRemarks)> {
         let at = usize::try_from(seen + 1 - self.oldest()).ok()?;
         self.kept.get(at)
     }
 }
 
-impl Follower {
-    /// The position up to which the listener has got every event, or a [`Note::Missed`] for it.
+impl EventSubscriber {
+    /// The position up to which the listener has got every event, or a [`SubscriberMessage::Missed`] for it.
     #[must_use]
-    pub fn position(&self) -> Position {
-        Position {
+    pub fn position(&self) -> EventPosition {
+        EventPosition {
             run: self.events.0.run,
             sequence: self.seen,
         }
     }
 
     /// The next note for this listener. Pending means that its waker is registered.
-    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Note> {
-        self.poll_with_remarks(cx).map(|(note, _)| note)
+    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<SubscriberMessage> {
+        self.poll_with_remarks(cx).map(|(message, _)| message)
     }
 
     /// The same, with the remarks on a raise or a refusal.
-    pub(crate) fn poll_with_remarks(&mut self, cx: &mut Context<'_>) -> Poll<(Note, Remarks)> {
+    pub(crate) fn poll_with_remarks(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<(SubscriberMessage, EventRemarks)> {
         let mut wakers = Vec::new();
         let events = self.events.clone();
         let mut state = events.0.state.lock();
         // Also here, since no further refusal may come that would report the number.
-        events.note_left_out(&mut state, &mut wakers);
+        events.append_left_out(&mut state, &mut wakers);
         let next = self.next(&state);
         if next.is_none() {
             state.waiting.retain(|(id, _)| *id != self.id);
@@ -137,31 +140,31 @@ impl Follower {
         next.map_or(Poll::Pending, Poll::Ready)
     }
 
-    fn next(&mut self, state: &State) -> Option<(Note, Remarks)> {
-        let plain = |note| Some((note, Remarks::default()));
+    fn next(&mut self, state: &EventRing) -> Option<(SubscriberMessage, EventRemarks)> {
+        let plain = |message| Some((message, EventRemarks::default()));
         if let Some(gap) = self.missed.take() {
-            return plain(Note::Missed(gap));
+            return plain(SubscriberMessage::Missed(gap));
         }
         let oldest = state.oldest();
         if self.seen + 1 < oldest {
-            let gap = Gap::TooSlow(oldest - 1 - self.seen);
+            let gap = EventGap::TooSlow(oldest - 1 - self.seen);
             self.seen = oldest - 1;
-            return plain(Note::Missed(gap));
+            return plain(SubscriberMessage::Missed(gap));
         }
         if let Some((event, remarks)) = state.after(self.seen) {
             self.seen = event.sequence;
-            return Some((Note::Event(Arc::clone(event)), remarks.clone()));
+            return Some((SubscriberMessage::Event(Arc::clone(event)), remarks.clone()));
         }
-        if !std::mem::replace(&mut self.greeted, true)
+        if !std::mem::replace(&mut self.knows_ownership, true)
             && let Some((at_ms, what)) = state.ownership.clone()
         {
-            return plain(Note::Ownership { at_ms, what });
+            return plain(SubscriberMessage::Ownership { at_ms, what });
         }
         None
     }
 }
 
-impl Drop for Follower {
+impl Drop for EventSubscriber {
     fn drop(&mut self) {
         let mut state = self.events.0.state.lock();
         state.waiting.retain(|(id, _)| *id != self.id);

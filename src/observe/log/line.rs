@@ -24,102 +24,102 @@ const END_BYTES: usize = 32;
 
 /// The format of a line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Style {
+pub enum LogStyle {
     /// For people: the time, the level, the message, then `name=value`.
     Text,
     /// One JSON object.
     Json,
 }
 
-impl Style {
+impl LogStyle {
     /// The line that reports how many others are missing.
     pub fn dropped_lines(self, lines: u64) -> String {
-        self.warning(record::DROPPED, "lines", Value::Plain(&lines))
+        self.warning(record::DROPPED, "lines", LogValue::Plain(&lines))
     }
 
     /// The line that reports why the log goes on in a file that was moved away.
     pub fn not_opened(self, error: &str) -> String {
         let what = "log.file can't be opened again; fencegate keeps writing to the old file";
-        self.warning(what, "error", Value::Text(error))
+        self.warning(what, "error", LogValue::Text(error))
     }
 
-    fn warning(self, message: &str, name: &str, value: Value<'_>) -> String {
-        let mut line = Line::begin(self, "WARN");
-        line.put("message", Value::Text(message));
+    fn warning(self, message: &str, name: &str, value: LogValue<'_>) -> String {
+        let mut line = LineBuilder::begin(self, "WARN");
+        line.put("message", LogValue::Text(message));
         line.put(name, value);
         line.end()
     }
 }
 
-impl<S, N> FormatEvent<S, N> for Style
+impl<S, N> FormatEvent<S, N> for LogStyle
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
 {
     fn format_event(&self, _: &FmtContext<'_, S, N>, mut out: Writer<'_>, event: &Event<'_>) -> fmt::Result {
-        let mut line = Line::begin(*self, event.metadata().level().as_str());
+        let mut line = LineBuilder::begin(*self, event.metadata().level().as_str());
         event.record(&mut line);
         out.write_str(&line.end())
     }
 }
 
 /// A line that is being written.
-struct Line {
-    style: Style,
+struct LineBuilder {
+    style: LogStyle,
     text: String,
     /// Whether some fields were left out.
     is_cut: bool,
 }
 
 #[derive(Clone, Copy)]
-enum Value<'v> {
+enum LogValue<'v> {
     /// Text in quotes.
     Text(&'v str),
     /// A number, or a word of this program.
     Plain(&'v dyn fmt::Display),
     /// A value with its own format, which may contain text of a client.
-    Shown(&'v dyn fmt::Debug),
+    Formatted(&'v dyn fmt::Debug),
 }
 
-impl Value<'_> {
+impl LogValue<'_> {
     /// The value as text, cut at [`VALUE_BYTES_MAX`].
     fn text(&self) -> String {
-        let mut text = Short(String::new());
+        let mut text = TruncatedValue(String::new());
         let _is_cut = match self {
-            Value::Text(value) => text.write_str(value),
-            Value::Plain(value) => write!(text, "{value}"),
-            Value::Shown(value) => write!(text, "{value:?}"),
+            LogValue::Text(value) => text.write_str(value),
+            LogValue::Plain(value) => write!(text, "{value}"),
+            LogValue::Formatted(value) => write!(text, "{value:?}"),
         };
         text.0
     }
 }
 
-impl Line {
-    fn begin(style: Style, level: &str) -> Line {
+impl LineBuilder {
+    fn begin(style: LogStyle, level: &str) -> LineBuilder {
         let mut text = String::with_capacity(256);
         let (before, between) = match style {
-            Style::Text => ("", " "),
-            Style::Json => ("{\"timestamp\":\"", "\",\"level\":\""),
+            LogStyle::Text => ("", " "),
+            LogStyle::Json => ("{\"timestamp\":\"", "\",\"level\":\""),
         };
         text.push_str(before);
         let _to_a_string = SystemTime.format_time(&mut Writer::new(&mut text));
         text.push_str(between);
         let _to_a_string = match style {
-            Style::Text => write!(text, "{level:>5}"),
-            Style::Json => write!(text, "{level}\""),
+            LogStyle::Text => write!(text, "{level:>5}"),
+            LogStyle::Json => write!(text, "{level}\""),
         };
-        Line {
+        LineBuilder {
             style,
             text,
             is_cut: false,
         }
     }
 
-    fn put(&mut self, name: &str, value: Value<'_>) {
+    fn put(&mut self, name: &str, value: LogValue<'_>) {
         let before = self.text.len();
         match self.style {
-            Style::Text => put_text(&mut self.text, name, &value),
-            Style::Json => put_json(&mut self.text, name, &value),
+            LogStyle::Text => put_text(&mut self.text, name, &value),
+            LogStyle::Json => put_json(&mut self.text, name, &value),
         }
         if self.text.len() > LINE_BYTES_MAX - END_BYTES {
             self.text.truncate(before);
@@ -129,16 +129,16 @@ impl Line {
 
     fn end(mut self) -> String {
         self.text.push_str(match (self.style, self.is_cut) {
-            (Style::Text, false) => "\n",
-            (Style::Text, true) => " cut=true\n",
-            (Style::Json, false) => "}\n",
-            (Style::Json, true) => ",\"cut\":true}\n",
+            (LogStyle::Text, false) => "\n",
+            (LogStyle::Text, true) => " cut=true\n",
+            (LogStyle::Json, false) => "}\n",
+            (LogStyle::Json, true) => ",\"cut\":true}\n",
         });
         self.text
     }
 }
 
-fn put_text(line: &mut String, name: &str, value: &Value<'_>) {
+fn put_text(line: &mut String, name: &str, value: &LogValue<'_>) {
     line.push(' ');
     let is_message = name == "message";
     if !is_message {
@@ -147,28 +147,28 @@ fn put_text(line: &mut String, name: &str, value: &Value<'_>) {
     }
     let text = value.text();
     let _to_a_string = match value {
-        Value::Plain(_) => line.write_str(&text),
+        LogValue::Plain(_) => line.write_str(&text),
         // Such a message is written in this program, and needs no quotes.
-        Value::Text(_) if is_message => line.write_str(&text),
+        LogValue::Text(_) if is_message => line.write_str(&text),
         // A sentence, whose quotes and apostrophes stay as they are.
-        Value::Shown(_) if is_message => text.chars().try_for_each(|c| match c.is_control() {
+        LogValue::Formatted(_) if is_message => text.chars().try_for_each(|c| match c.is_control() {
             true => write!(line, "{}", c.escape_debug()),
             false => line.write_char(c),
         }),
-        Value::Shown(_) if is_one_word(&text) => line.write_str(&text),
-        Value::Text(_) | Value::Shown(_) => write!(line, "{text:?}"),
+        LogValue::Formatted(_) if is_one_word(&text) => line.write_str(&text),
+        LogValue::Text(_) | LogValue::Formatted(_) => write!(line, "{text:?}"),
     };
 }
 
-fn put_json(line: &mut String, name: &str, value: &Value<'_>) {
+fn put_json(line: &mut String, name: &str, value: &LogValue<'_>) {
     let quoted = |text: &str| {
         let mut quoted = String::new();
         escape(&mut quoted, &serde_json::to_string(text).unwrap_or_default());
         quoted
     };
     let text = match value {
-        Value::Plain(_) => value.text(),
-        Value::Text(_) | Value::Shown(_) => quoted(&value.text()),
+        LogValue::Plain(_) => value.text(),
+        LogValue::Text(_) | LogValue::Formatted(_) => quoted(&value.text()),
     };
     let _to_a_string = write!(line, ",{}:{text}", quoted(name));
 }
@@ -192,9 +192,9 @@ fn is_one_word(text: &str) -> bool {
 }
 
 /// A value, cut at [`VALUE_BYTES_MAX`].
-struct Short(String);
+struct TruncatedValue(String);
 
-impl fmt::Write for Short {
+impl fmt::Write for TruncatedValue {
     /// Returns an error if the value is too long, so that a value with its own format stops there.
     fn write_str(&mut self, text: &str) -> fmt::Result {
         let room = VALUE_BYTES_MAX.saturating_sub(self.0.len());
@@ -208,25 +208,25 @@ impl fmt::Write for Short {
     }
 }
 
-impl Visit for Line {
+impl Visit for LineBuilder {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        self.put(field.name(), Value::Shown(value));
+        self.put(field.name(), LogValue::Formatted(value));
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.put(field.name(), Value::Text(value));
+        self.put(field.name(), LogValue::Text(value));
     }
 
     fn record_u64(&mut self, field: &Field, value: u64) {
-        self.put(field.name(), Value::Plain(&value));
+        self.put(field.name(), LogValue::Plain(&value));
     }
 
     fn record_i64(&mut self, field: &Field, value: i64) {
-        self.put(field.name(), Value::Plain(&value));
+        self.put(field.name(), LogValue::Plain(&value));
     }
 
     fn record_bool(&mut self, field: &Field, value: bool) {
-        self.put(field.name(), Value::Plain(&value));
+        self.put(field.name(), LogValue::Plain(&value));
     }
 }
 
@@ -234,10 +234,10 @@ impl Visit for Line {
 mod tests {
     use std::fmt;
 
-    use super::{LINE_BYTES_MAX, Line, Style, Value};
+    use super::{LINE_BYTES_MAX, LineBuilder, LogStyle, LogValue};
 
-    fn line(style: Style, fields: &[(&str, Value<'_>)]) -> String {
-        let mut line = Line::begin(style, "INFO");
+    fn line(style: LogStyle, fields: &[(&str, LogValue<'_>)]) -> String {
+        let mut line = LineBuilder::begin(style, "INFO");
         for (name, value) in fields {
             line.put(name, *value);
         }
@@ -245,8 +245,8 @@ mod tests {
     }
 
     /// Without its time.
-    fn text(fields: &[(&str, Value<'_>)]) -> String {
-        line(Style::Text, fields).split_once(' ').unwrap().1.to_owned()
+    fn text(fields: &[(&str, LogValue<'_>)]) -> String {
+        line(LogStyle::Text, fields).split_once(' ').unwrap().1.to_owned()
     }
 
     struct Says(&'static str);
@@ -259,8 +259,12 @@ mod tests {
 
     #[test]
     fn a_value_never_looks_like_several_values() {
-        let shown =
-            |says: &'static str| text(&[("message", Value::Text("m")), ("a", Value::Shown(&Says(says)))]);
+        let shown = |says: &'static str| {
+            text(&[
+                ("message", LogValue::Text("m")),
+                ("a", LogValue::Formatted(&Says(says))),
+            ])
+        };
         for (says, written) in [
             ("10.0.0.7", "a=10.0.0.7"),
             ("1.5s", "a=1.5s"),
@@ -279,14 +283,17 @@ mod tests {
     #[test]
     fn a_line_is_short_and_complete_whatever_a_client_sends() {
         let long = "\u{1}é\"".repeat(100_000);
-        for style in [Style::Text, Style::Json] {
+        for style in [LogStyle::Text, LogStyle::Json] {
             let names: Vec<_> = (0..20).map(|n| format!("field{n}")).collect();
-            let fields: Vec<_> = names.iter().map(|name| (&**name, Value::Text(&long))).collect();
+            let fields: Vec<_> = names
+                .iter()
+                .map(|name| (&**name, LogValue::Text(&long)))
+                .collect();
             let line = line(style, &fields);
             assert!(line.len() <= LINE_BYTES_MAX, "{}", line.len());
             assert_eq!(line.matches('\n').count(), 1);
             assert!(line.contains("cut"), "{line}");
-            if style == Style::Json {
+            if style == LogStyle::Json {
                 let read: serde_json::Value = serde_json::from_str(&line).unwrap();
                 assert!(read["field0"].as_str().unwrap().ends_with('…'));
             }
@@ -296,11 +303,11 @@ mod tests {
     #[test]
     fn a_json_line_has_numbers_and_texts() {
         let line = line(
-            Style::Json,
+            LogStyle::Json,
             &[
-                ("message", Value::Text("refused")),
-                ("status", Value::Plain(&412)),
-                ("client", Value::Shown(&Says("10.0.0.7"))),
+                ("message", LogValue::Text("refused")),
+                ("status", LogValue::Plain(&412)),
+                ("client", LogValue::Formatted(&Says("10.0.0.7"))),
             ],
         );
         let read: serde_json::Value = serde_json::from_str(&line).unwrap();

@@ -8,15 +8,15 @@ use foldhash::fast::RandomState;
 
 /// Names a share.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(super) struct Share(pub(super) u64);
+pub(super) struct ShareId(pub(super) u64);
 
 /// A map of at most `entries_max` entries. No change walks through all of them.
 #[derive(Debug)]
 pub(super) struct FairMap<V> {
-    entries: HashMap<u64, Slot<V>, RandomState>,
-    shares: HashMap<Share, KeysByTick, RandomState>,
+    entries: HashMap<u64, FairMapEntry<V>, RandomState>,
+    shares: HashMap<ShareId, KeysByTick, RandomState>,
     /// The shares by their size, then by the age of their oldest entry. The last share loses next.
-    ranks: BTreeSet<(usize, Reverse<u64>, Share)>,
+    ranks: BTreeSet<(usize, Reverse<u64>, ShareId)>,
     /// Grows with each use of an entry.
     tick: u64,
     entries_max: usize,
@@ -25,8 +25,8 @@ pub(super) struct FairMap<V> {
 type KeysByTick = BTreeMap<u64, u64>;
 
 #[derive(Debug)]
-struct Slot<V> {
-    share: Share,
+struct FairMapEntry<V> {
+    share: ShareId,
     tick: u64,
     value: V,
 }
@@ -58,24 +58,24 @@ impl<V> FairMap<V> {
     }
 
     /// Makes an entry the newest of `share`. `new` gives its value if the entry doesn't exist.
-    pub(super) fn touch(&mut self, key: u64, share: Share, new: impl FnOnce() -> V) -> &mut V {
+    pub(super) fn touch(&mut self, key: u64, share: ShareId, new: impl FnOnce() -> V) -> &mut V {
         self.touch_and(key, share, new, drop)
     }
 
-    /// The same. `lose` gets the value that makes room.
+    /// The same. `on_evict` gets the value that makes room.
     pub(super) fn touch_and(
         &mut self,
         key: u64,
-        share: Share,
+        share: ShareId,
         new: impl FnOnce() -> V,
-        lose: impl FnOnce(V),
+        on_evict: impl FnOnce(V),
     ) -> &mut V {
         let value = self.remove(key).unwrap_or_else(new);
         if self.entries.len() >= self.entries_max
             && let Some((_, Reverse(oldest), largest)) = self.ranks.last().copied()
-            && let Some(lost) = self.remove(self.shares[&largest][&oldest])
+            && let Some(evicted) = self.remove(self.shares[&largest][&oldest])
         {
-            lose(lost);
+            on_evict(evicted);
         }
         self.tick += 1;
         let tick = self.tick;
@@ -83,7 +83,7 @@ impl<V> FairMap<V> {
         &mut self
             .entries
             .entry(key)
-            .or_insert(Slot { share, tick, value })
+            .or_insert(FairMapEntry { share, tick, value })
             .value
     }
 
@@ -94,7 +94,7 @@ impl<V> FairMap<V> {
     }
 
     /// Changes the keys of a share, and gives the share its new rank.
-    fn change_share(&mut self, share: Share, change: impl FnOnce(&mut KeysByTick) -> Option<u64>) {
+    fn change_share(&mut self, share: ShareId, change: impl FnOnce(&mut KeysByTick) -> Option<u64>) {
         let rank = |keys: &KeysByTick| Some((keys.len(), Reverse(*keys.keys().next()?), share));
         let keys = self.shares.entry(share).or_default();
         if let Some(old) = rank(keys) {
@@ -111,15 +111,15 @@ impl<V> FairMap<V> {
 
 #[cfg(test)]
 mod tests {
-    use super::{FairMap, Share};
+    use super::{FairMap, ShareId};
 
     #[test]
     fn a_flood_replaces_only_its_own_unused_entries() {
         let mut map = FairMap::new(10);
-        map.touch(0, Share(1), || 7);
+        map.touch(0, ShareId(1), || 7);
         for key in 2..1002 {
-            map.touch(key, Share(2), || 0);
-            *map.touch(1, Share(2), || 0) += 1;
+            map.touch(key, ShareId(2), || 0);
+            *map.touch(1, ShareId(2), || 0) += 1;
         }
         assert_eq!(
             (map.get(0), map.get(1), map.get(2)),
@@ -132,7 +132,7 @@ mod tests {
     fn of_many_equal_shares_the_newest_are_kept() {
         let mut map = FairMap::new(10);
         for key in 0..1000 {
-            map.touch(key, Share(key), || key);
+            map.touch(key, ShareId(key), || key);
         }
         assert_eq!(map.values().min(), Some(&990));
         assert_eq!((map.shares.len(), map.ranks.len()), (10, 10));

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::observe::events::{Actor, Text};
+use crate::observe::events::{BoundedText, RaiseSource};
 
 /// How many hand-overs of one resource are kept.
 const HAND_OVERS_MAX: usize = 32;
@@ -12,9 +12,9 @@ const TURNS_WINDOW_MS: u64 = 10 * 60 * 1000;
 
 /// The latest hand-overs of a resource.
 #[derive(Clone, Debug)]
-pub struct Timeline {
+pub struct MarkTimeline {
     /// The resource.
-    pub resource: Text,
+    pub resource: BoundedText,
     /// The oldest is the first.
     pub hand_overs: Vec<HandOver>,
 }
@@ -25,49 +25,49 @@ pub struct HandOver {
     /// When, in milliseconds since 1970.
     pub at_ms: u64,
     /// The new mark.
-    pub token: Text,
+    pub token: BoundedText,
     /// The mark before, if there was one.
-    pub before: Option<Text>,
+    pub before: Option<BoundedText>,
     /// Why the mark has changed.
-    pub cause: Cause,
+    pub cause: HandOverCause,
 }
 
 /// Why a mark has changed.
 #[derive(Clone, Debug)]
-pub enum Cause {
+pub enum HandOverCause {
     /// A higher token came.
     Raise {
         /// Where the token came from.
-        by: Actor,
+        by: RaiseSource,
         /// How long the raise waited for older writes and for the store.
         drained: Duration,
     },
     /// An operator has set the mark.
     Reset {
         /// The operator's address.
-        by: Text,
+        by: BoundedText,
         /// The operator's words.
-        reason: Text,
+        reason: BoundedText,
     },
 }
 
-impl Cause {
+impl HandOverCause {
     /// The new holder, if a client has raised the mark.
     pub(super) fn client(&self) -> Option<IpAddr> {
         match self {
-            Cause::Raise {
-                by: Actor::Client(client),
+            HandOverCause::Raise {
+                by: RaiseSource::Client(client),
                 ..
             } => Some(*client),
-            Cause::Raise { .. } | Cause::Reset { .. } => None,
+            HandOverCause::Raise { .. } | HandOverCause::Reset { .. } => None,
         }
     }
 }
 
-impl Timeline {
-    pub(super) fn new(resource: &str) -> Timeline {
-        Timeline {
-            resource: Text::of(resource),
+impl MarkTimeline {
+    pub(super) fn new(resource: &str) -> MarkTimeline {
+        MarkTimeline {
+            resource: BoundedText::of(resource),
             hand_overs: Vec::with_capacity(1),
         }
     }
@@ -93,23 +93,23 @@ impl Timeline {
 
 #[cfg(test)]
 mod tests {
-    use super::{Actor, Cause, Duration, HandOver, TURNS_WINDOW_MS, Text, Timeline};
+    use super::{BoundedText, Duration, HandOver, HandOverCause, MarkTimeline, RaiseSource, TURNS_WINDOW_MS};
 
     /// Holder 0 stands for a raise by `watch`.
     fn is_marked(holders: &[u8], step_ms: u64) -> bool {
-        let mut timeline = Timeline::new("a");
+        let mut timeline = MarkTimeline::new("a");
         for (n, holder) in (0..).zip(holders) {
             let by = match holder {
-                0 => Actor::Watch,
-                _ => Actor::Client([10, 0, 0, *holder].into()),
+                0 => RaiseSource::Watch,
+                _ => RaiseSource::Client([10, 0, 0, *holder].into()),
             };
-            let cause = Cause::Raise {
+            let cause = HandOverCause::Raise {
                 by,
                 drained: Duration::ZERO,
             };
             timeline.push(HandOver {
                 at_ms: n * step_ms,
-                token: Text::of(n),
+                token: BoundedText::of(n),
                 before: None,
                 cause,
             });

@@ -8,22 +8,22 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 
-pub(super) static BUDGET: Budget = Budget::new();
+pub(super) static BUDGET: BodyBudget = BodyBudget::new();
 
 #[derive(Debug)]
-pub(super) struct Budget(Mutex<Shares>);
+pub(super) struct BodyBudget(Mutex<BodyShares>);
 
 #[derive(Debug)]
-struct Shares {
+struct BodyShares {
     /// Of all shares, also the finished ones.
     bytes: usize,
     /// By their serial numbers, so the oldest is first.
-    unfinished: BTreeMap<u64, Unfinished>,
+    unfinished: BTreeMap<u64, UnfinishedBody>,
     next_serial: u64,
 }
 
 #[derive(Debug, Default)]
-struct Unfinished {
+struct UnfinishedBody {
     bytes: usize,
     waker: Option<Waker>,
 }
@@ -31,7 +31,7 @@ struct Unfinished {
 /// The bytes of one body. Dropping it gives them back.
 #[derive(Debug)]
 pub(super) struct BodyShare<'b> {
-    budget: &'b Budget,
+    budget: &'b BodyBudget,
     serial: u64,
     /// 0 until the body is whole.
     finished_bytes: usize,
@@ -39,11 +39,11 @@ pub(super) struct BodyShare<'b> {
 
 /// The body has lost its share.
 #[derive(Debug)]
-pub(super) struct Evicted;
+pub(super) struct BodyEvicted;
 
-impl Budget {
-    const fn new() -> Budget {
-        Budget(Mutex::new(Shares {
+impl BodyBudget {
+    const fn new() -> BodyBudget {
+        BodyBudget(Mutex::new(BodyShares {
             bytes: 0,
             unfinished: BTreeMap::new(),
             next_serial: 0,
@@ -54,7 +54,7 @@ impl Budget {
         let mut shares = self.0.lock();
         let serial = shares.next_serial;
         shares.next_serial += 1;
-        shares.unfinished.insert(serial, Unfinished::default());
+        shares.unfinished.insert(serial, UnfinishedBody::default());
         BodyShare {
             budget: self,
             serial,
@@ -65,9 +65,9 @@ impl Budget {
 
 impl BodyShare<'_> {
     /// Notes that the body has so many bytes now, and makes room for them in a budget of `bytes_max`.
-    pub(super) fn grow_to(&self, bytes: usize, bytes_max: usize) -> Result<(), Evicted> {
+    pub(super) fn grow_to(&self, bytes: usize, bytes_max: usize) -> Result<(), BodyEvicted> {
         let mut shares = self.budget.0.lock();
-        let own = shares.unfinished.get_mut(&self.serial).ok_or(Evicted)?;
+        let own = shares.unfinished.get_mut(&self.serial).ok_or(BodyEvicted)?;
         let before = std::mem::replace(&mut own.bytes, bytes);
         shares.bytes = shares.bytes - before + bytes;
         while shares.bytes > bytes_max {
@@ -76,16 +76,16 @@ impl BodyShare<'_> {
             let Some((&oldest, _)) = holding.next() else { break };
             shares.remove(oldest).into_iter().for_each(Waker::wake);
             if oldest == self.serial {
-                return Err(Evicted);
+                return Err(BodyEvicted);
             }
         }
         Ok(())
     }
 
     /// The body is whole, and keeps its share from now on.
-    pub(super) fn finish(&mut self) -> Result<(), Evicted> {
+    pub(super) fn finish(&mut self) -> Result<(), BodyEvicted> {
         let own = self.budget.0.lock().unfinished.remove(&self.serial);
-        self.finished_bytes = own.ok_or(Evicted)?.bytes;
+        self.finished_bytes = own.ok_or(BodyEvicted)?.bytes;
         Ok(())
     }
 
@@ -100,7 +100,7 @@ impl BodyShare<'_> {
     }
 }
 
-impl Shares {
+impl BodyShares {
     /// Takes an unfinished body's share away. Returns the waker of its task.
     fn remove(&mut self, serial: u64) -> Option<Waker> {
         let body = self.unfinished.remove(&serial)?;
@@ -119,11 +119,11 @@ impl Drop for BodyShare<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::Budget;
+    use super::BodyBudget;
 
     #[test]
     fn a_full_budget_evicts_the_oldest_body_that_is_unfinished_and_holds_bytes() {
-        let budget = Budget::new();
+        let budget = BodyBudget::new();
         let [empty, mut whole, old, young] = [(); 4].map(|()| budget.begin());
         whole.grow_to(40, 100).unwrap();
         whole.finish().unwrap();

@@ -21,7 +21,7 @@ pub(crate) enum BodyEnd {
 
 /// What HTTP's framing holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Payload {
+pub(crate) enum PayloadEncoding {
     Data,
     /// An object in S3's own framing, `aws-chunked`.
     AwsChunks,

@@ -4,33 +4,36 @@
 use std::fmt::Write;
 use std::net::IpAddr;
 
-use super::Settings;
-use super::answer::Answer;
-use crate::config::{Credentials, Listener};
+use super::HttpSettings;
+use super::gate_response::HttpRefusal;
+use crate::config::{ListenerConfig, UpstreamCredentials};
 use crate::decide::rules::verdict::Verdict;
-use crate::decide::rules::why::{came, origin};
-use crate::decide::rules::{AnyRule, Content, Judged, Reads, Request, Rule, Scratch, Sender, is_field_name};
-use crate::gate::{Asked, Lines, Unit};
-use crate::wire::body::Body;
+use crate::decide::rules::why::{describe_token, describe_token_source};
+use crate::decide::rules::{
+    AnyRule, ClientIdentity, HttpRule, HttpRuleInput, ReadPolicy, RequestContent, RuleScratch, S3Extraction,
+    is_field_name,
+};
+use crate::gate::{ExplainOutput, ExplainQuery, VerdictUnit};
+use crate::wire::body::LazyBody;
 use crate::wire::http1::{
-    Framing, HeaderStorage, RequestHead, parse_request, parse_request_with, write_request_head,
+    BodyFraming, HeaderStorage, RequestHead, parse_request, parse_request_with, write_request_head,
 };
 
 /// The request that is asked about.
 #[derive(Clone, Copy)]
-struct Question<'q> {
-    listener: &'q Listener,
-    settings: &'q Settings,
-    asked: &'q Asked,
+struct ExplainedRequest<'q> {
+    listener: &'q ListenerConfig,
+    settings: &'q HttpSettings,
+    asked: &'q ExplainQuery,
     body: &'q [u8],
     body_bytes_max: usize,
 }
 
 /// Explains the request that is asked about.
 pub fn explain(
-    listener: &Listener,
-    settings: &Settings,
-    asked: &Asked,
+    listener: &ListenerConfig,
+    settings: &HttpSettings,
+    asked: &ExplainQuery,
     body: &[u8],
 ) -> Result<String, String> {
     let [method, url] = &asked.words[..] else {
@@ -48,43 +51,48 @@ pub fn explain(
     let (host, target) = split_url(url)?;
     let fields = write_fields(asked, host.unwrap_or(&listener.bind.to_string()))?;
     let head = |target: &str| format!("{method} {target} HTTP/1.1\r\n{fields}\r\n");
-    let question = Question {
+    let explained = ExplainedRequest {
         listener,
         settings,
         asked,
         body,
         body_bytes_max: listener.added.max_body_bytes,
     };
-    let mut findings = Lines::default();
-    let is_write = describe(question, &head(target), &head(url), &mut findings);
+    let mut findings = ExplainOutput::default();
+    let is_write = describe(explained, &head(target), &head(url), &mut findings);
     let kind = match is_write.unwrap_or_else(|| settings.rules.may_write(method)) {
         true => "write",
         false => "read",
     };
-    let mut lines = Lines::about(listener);
+    let mut lines = ExplainOutput::about(listener);
     lines.add("request", &format!("{method} {target}, a {kind}"));
     Ok(lines.0 + &findings.0)
 }
 
 /// Adds what happens to the request with this head. `with_url` is the head of a client that sends the whole
 /// URL instead of the path. Returns whether the rules take it for a write, if they are asked.
-fn describe(question: Question<'_>, head: &str, with_url: &str, lines: &mut Lines) -> Option<bool> {
-    let settings = question.settings;
+fn describe(
+    explained: ExplainedRequest<'_>,
+    head: &str,
+    with_url: &str,
+    lines: &mut ExplainOutput,
+) -> Option<bool> {
+    let settings = explained.settings;
     let mut storage = HeaderStorage::new();
     match read(settings, head, &mut storage) {
         Ok(head) => {
-            let from = find_client(question, &head, lines);
-            let clients = settings.credentials().and_then(Credentials::clients);
+            let from = find_client(explained, &head, lines);
+            let clients = settings.credentials().and_then(UpstreamCredentials::clients);
             lines.add_client(clients, from).then_some(())?;
-            let mut scratch = Scratch::default();
-            let is_write = judge(question, &head, from, &mut scratch, lines);
+            let mut scratch = RuleScratch::default();
+            let is_write = judge(explained, &head, from, &mut scratch, lines);
             if !matches!(scratch.claims.verdict(), Verdict::Refuse(_)) {
-                note_changes(&head, with_url, lines);
+                add_change_notes(&head, with_url, lines);
             }
             Some(is_write)
         }
-        Err(answer) => {
-            let (refusal, status) = (&answer.refusal, answer.status());
+        Err(rejection) => {
+            let (refusal, status) = (&rejection.refusal, rejection.status());
             let decision = format!(
                 "refused ({}): {}; the answer is {status}, and no rule is asked",
                 refusal.reason.as_str(),
@@ -97,9 +105,13 @@ fn describe(question: Question<'_>, head: &str, with_url: &str, lines: &mut Line
 }
 
 /// The client's address. `--from` stands for the peer, or for the address in a PROXY header.
-fn find_client(question: Question<'_>, head: &RequestHead<'_, '_>, lines: &mut Lines) -> IpAddr {
-    let proxies = &question.listener.access.proxies;
-    let from = question.asked.from;
+fn find_client(
+    explained: ExplainedRequest<'_>,
+    head: &RequestHead<'_, '_>,
+    lines: &mut ExplainOutput,
+) -> IpAddr {
+    let proxies = &explained.listener.access.proxies;
+    let from = explained.asked.from;
     if !proxies.includes(from) {
         return from;
     }
@@ -111,7 +123,7 @@ fn find_client(question: Question<'_>, head: &RequestHead<'_, '_>, lines: &mut L
 
 /// Writes the header fields of the request, with a Host field if none was given. The parser finds what is
 /// wrong with them as HTTP.
-fn write_fields(asked: &Asked, host: &str) -> Result<String, String> {
+fn write_fields(asked: &ExplainQuery, host: &str) -> Result<String, String> {
     let mut fields = String::new();
     if !asked.fields.iter().any(|line| is_named(line, "host")) {
         let _ = write!(fields, "Host: {host}\r\n");
@@ -137,60 +149,62 @@ fn is_named(line: &str, wanted: &str) -> bool {
 
 /// Reads the head as the gate does before it asks any rule.
 fn read<'h, 'b>(
-    settings: &Settings,
+    settings: &HttpSettings,
     head: &'b str,
     storage: &'h mut HeaderStorage<'b>,
-) -> Result<RequestHead<'h, 'b>, Answer> {
+) -> Result<RequestHead<'h, 'b>, HttpRefusal> {
     if head.len() > settings.keys.limits.max_header_bytes {
-        return Err(Answer::too_large());
+        return Err(HttpRefusal::too_large());
     }
-    let head = parse_request_with(head.as_bytes(), storage, settings.flaws())?;
-    match settings.flaw_of(&head) {
-        Some((reason, detail)) if !settings.only_observes() => Err(Answer::new(reason, detail)),
+    let head = parse_request_with(head.as_bytes(), storage, settings.violation_policy())?;
+    match settings.head_violation(&head) {
+        Some((reason, detail)) if !settings.only_observes() => Err(HttpRefusal::new(reason, detail)),
         Some(_) | None => Ok(head),
     }
 }
 
 /// Adds what the rules say, and leaves the claims in the scratch. Returns whether the request is a write.
 fn judge(
-    question: Question<'_>,
+    explained: ExplainedRequest<'_>,
     head: &RequestHead<'_, '_>,
     from: IpAddr,
-    scratch: &mut Scratch,
-    lines: &mut Lines,
+    scratch: &mut RuleScratch,
+    lines: &mut ExplainOutput,
 ) -> bool {
-    let settings = question.settings;
+    let settings = explained.settings;
     let rules = &settings.rules;
-    let request = Request {
+    let request = HttpRuleInput {
         method: head.method,
         target: head.target,
         host: head.host,
         fields: head.fields,
-        from: Sender::at(from),
+        from: ClientIdentity::at(from),
     };
-    let body = Body::new(question.body, head.fields, question.body_bytes_max);
-    let is_too_large = question.body.len() > question.body_bytes_max;
+    let body = LazyBody::new(explained.body, head.fields, explained.body_bytes_max);
+    let is_too_large = explained.body.len() > explained.body_bytes_max;
     let content = if is_too_large {
-        Content::OverLimit
+        RequestContent::OverLimit
     } else {
-        Content::Whole(&body)
+        RequestContent::Whole(&body)
     };
     let judged = settings.extract(&request, content, scratch);
     if settings.only_observes() {
-        settings.waive_flaw_of(head, &mut scratch.claims);
+        settings.waive_head_violation(head, &mut scratch.claims);
     }
     let taken = trace(settings, (&request, content), judged, lines);
-    if taken.is_some_and(Rule::reads_body) && is_too_large {
+    if taken.is_some_and(HttpRule::reads_body) && is_too_large {
         lines.add(
             "body",
-            &Answer::body_too_large(question.body_bytes_max).refusal.detail,
+            &HttpRefusal::body_too_large(explained.body_bytes_max)
+                .refusal
+                .detail,
         );
-    } else if question.body.is_empty() && taken.is_some_and(Rule::reads_body) {
+    } else if explained.body.is_empty() && taken.is_some_and(HttpRule::reads_body) {
         lines.add("body", "none (give one with --body)");
     }
     for id in taken
         .iter()
-        .flat_map(|rule| rules.ids_in_words(rule, &request, content))
+        .flat_map(|rule| rules.describe_ids(rule, &request, content))
     {
         lines.add("id", &id);
     }
@@ -209,19 +223,23 @@ fn judge(
         let token = match (claim.token, fence) {
             (Some(token), Some(fence)) => {
                 let (token, format) = (claim.format.show(token), claim.format.as_str());
-                format!("{token} ({format}){}", origin(&fence.token))
+                format!("{token} ({format}){}", describe_token_source(&fence.token))
             }
-            (None, Some(fence)) if scratch.claims.objection().is_some() => came(&request, fence),
+            (None, Some(fence)) if scratch.claims.objection().is_some() => describe_token(&request, fence),
             _ => "none".into(),
         };
         lines.add("token", &token);
     }
-    let unit = if judged.write { Unit::Write } else { Unit::Read };
+    let unit = if judged.write {
+        VerdictUnit::Write
+    } else {
+        VerdictUnit::Read
+    };
     lines.add_verdict(
         unit,
         &scratch.claims,
         rule.map(|rule| &rule.terms),
-        match scratch.claims.writes_unmatched() || rule.is_some() || unit == Unit::Read {
+        match scratch.claims.writes_unmatched() || rule.is_some() || unit == VerdictUnit::Read {
             true => passes(rule, unit),
             false => "passes: it only makes the bucket, or a folder above the fenced objects",
         },
@@ -231,11 +249,11 @@ fn judge(
 
 /// Adds the rules up to the one that takes the request, and returns that one.
 fn trace<'r>(
-    settings: &'r Settings,
-    (request, content): (&Request<'_>, Content<'_>),
-    judged: Judged<'r, '_>,
-    lines: &mut Lines,
-) -> Option<&'r Rule> {
+    settings: &'r HttpSettings,
+    (request, content): (&HttpRuleInput<'_>, RequestContent<'_>),
+    judged: S3Extraction<'r, '_>,
+    lines: &mut ExplainOutput,
+) -> Option<&'r HttpRule> {
     let mut request = *request;
     let in_path = judged.bucket.map(|bucket| format!("/{bucket}{}", request.target));
     if let Some((bucket, target)) = judged.bucket.zip(in_path.as_deref()) {
@@ -254,24 +272,26 @@ fn trace<'r>(
         return Some(rule);
     }
     for step in steps {
-        lines.add("rule", &format!("{}: {}", step.rule.name, step.words));
+        lines.add("rule", &format!("{}: {}", step.rule.name, step.explanation));
     }
     taken
 }
 
 /// Why a request goes through without a comparison, if it does.
-fn passes(rule: Option<&Rule>, unit: Unit) -> &'static str {
+fn passes(rule: Option<&HttpRule>, unit: VerdictUnit) -> &'static str {
     match rule {
-        None if unit == Unit::Write => "passes unfenced: no rule matches, and unmatched.writes is pass",
+        None if unit == VerdictUnit::Write => {
+            "passes unfenced: no rule matches, and unmatched.writes is pass"
+        }
         None => "passes unfenced: no rule matches, and unmatched.reads is pass",
         Some(rule) if rule.passes() => "passes without a fence: the rule has action: pass",
-        Some(rule) if rule.reads == Reads::Ignore => "passes: the rule has reads: ignore",
+        Some(rule) if rule.reads == ReadPolicy::Ignore => "passes: the rule has reads: ignore",
         Some(_) => "passes: it is a read, and carries no token",
     }
 }
 
 /// Notes what the backend gets in another form, and whether a client that sends the whole URL is refused.
-fn note_changes(head: &RequestHead<'_, '_>, with_url: &str, lines: &mut Lines) {
+fn add_change_notes(head: &RequestHead<'_, '_>, with_url: &str, lines: &mut ExplainOutput) {
     let mut forwarded = Vec::new();
     write_request_head(&mut forwarded, head, None, false);
     let forwarded = String::from_utf8_lossy(&forwarded);
@@ -282,7 +302,7 @@ fn note_changes(head: &RequestHead<'_, '_>, with_url: &str, lines: &mut Lines) {
     if !dropped.is_empty() {
         lines.add("note", &format!("not forwarded: {}", dropped.join(", ")));
     }
-    if head.framing == Framing::Chunked {
+    if head.framing == BodyFraming::Chunked {
         let note = "the store gets the body in other chunks, without extensions; \
                     a token in the trailers is refused (400)";
         lines.add("note", note);

@@ -2,70 +2,70 @@
 
 use http::StatusCode;
 
-use super::Gate;
-use super::answer::{Reply, request_id};
-use super::request::Facts;
-use crate::base::Buf;
-use crate::config::Client;
-use crate::decide::rules::verdict::Claims;
+use super::HttpGate;
+use super::gate_response::{GateResponse, request_id};
+use super::request::RequestFacts;
+use crate::base::ByteBuf;
+use crate::config::AllowedClient;
+use crate::decide::rules::verdict::RequestClaims;
 use crate::gate::LoginFailure;
 use crate::report::LoginKind;
 use crate::wire::http1::RequestHead;
-use crate::wire::login::{Flaw, Login, Request};
+use crate::wire::login::{HttpLogin, HttpLoginError, LoginRequestHead};
 use crate::wire::report::LOGIN_FIELD;
 
 /// A request whose login is right.
-pub(super) struct LoggedIn<'g> {
-    pub(super) client: &'g Client,
+pub(super) struct CheckedHttpLogin<'g> {
+    pub(super) client: &'g AllowedClient,
     /// Anybody may have got such a URL. It allows only the request that was signed.
     is_presigned: bool,
     hash_in_query: Option<String>,
 }
 
-impl<'g> LoggedIn<'g> {
+impl<'g> CheckedHttpLogin<'g> {
     pub(super) fn check(
-        gate: &'g Gate,
+        gate: &'g HttpGate,
         head: &RequestHead<'_, '_>,
         room: &mut Vec<u8>,
     ) -> Result<Self, LoginFailure<'g>> {
-        let request = Request {
+        let request = LoginRequestHead {
             method: head.method,
             target: head.target,
             fields: head.fields,
             has_body: !head.framing.is_empty(),
         };
-        let login = Login::read(request, room)?;
+        let login = HttpLogin::read(request, room)?;
         let (is_presigned, hash_in_query) = match &login {
-            Login::Signature(signature) => (signature.is_presigned(), signature.hash_in_query),
-            Login::UrlOfVersion2(_) if has_bucket_in_path(gate, head) => (true, None),
-            Login::UrlOfVersion2(_) => return Err(Flaw::Malformed(HOST_IS_UNSIGNED).into()),
-            Login::Password { .. } | Login::Basic(_) | Login::Bearer(_) => (false, None),
+            HttpLogin::Signature(signature) => (signature.is_presigned(), signature.hash_in_query),
+            HttpLogin::SigV2Url(_) if has_bucket_in_path(gate, head) => (true, None),
+            HttpLogin::SigV2Url(_) => return Err(HttpLoginError::Malformed(HOST_IS_UNSIGNED).into()),
+            HttpLogin::Password { .. } | HttpLogin::Basic(_) | HttpLogin::Bearer(_) => (false, None),
         };
-        Ok(LoggedIn {
-            client: gate.client_with(&login)?,
+        Ok(CheckedHttpLogin {
+            client: gate.find_client(&login)?,
             is_presigned,
             hash_in_query: hash_in_query.map(str::to_owned),
         })
     }
 
     /// Whether the login allows such a request.
-    pub(super) fn allows(&self, facts: &Facts) -> bool {
-        let is_unsigned_wish = facts.claims || facts.upgrade;
+    pub(super) fn allows(&self, facts: &RequestFacts) -> bool {
+        let claims_or_upgrades = facts.claims || facts.upgrade;
         match self.client.is_read_only {
-            true => !facts.write && !is_unsigned_wish,
-            false => !(self.is_presigned && is_unsigned_wish),
+            true => !facts.write && !claims_or_upgrades,
+            false => !(self.is_presigned && claims_or_upgrades),
         }
     }
 
     /// Whether the tokens of a request with these claims count.
-    pub(super) fn may_raise(&self, claims: &Claims) -> bool {
+    pub(super) fn may_raise(&self, claims: &RequestClaims) -> bool {
         !self.client.is_read_only
             && (!self.is_presigned || claims.writes_unmatched() || claims.all().any(|claim| claim.write))
     }
 
     /// Adds a hash from the URL as a field to the head in the outbox, because the gate's credentials replace that
     /// part of the URL.
-    pub(super) fn keep_body_hash(&self, outbox: &mut Buf) {
+    pub(super) fn keep_body_hash(&self, outbox: &mut ByteBuf) {
         if let Some(hash) = &self.hash_in_query {
             let head = outbox.end();
             head.truncate(head.len() - "\r\n".len());
@@ -74,7 +74,7 @@ impl<'g> LoggedIn<'g> {
     }
 }
 
-fn has_bucket_in_path(gate: &Gate, head: &RequestHead<'_, '_>) -> bool {
+fn has_bucket_in_path(gate: &HttpGate, head: &RequestHead<'_, '_>) -> bool {
     let address = gate
         .settings
         .keys
@@ -86,11 +86,11 @@ fn has_bucket_in_path(gate: &Gate, head: &RequestHead<'_, '_>) -> bool {
 
 /// The answer that a store would give. It has no `Fencegate-Reason`, because `hold` would count it as a refused write,
 /// and many clients log in only after such an answer.
-pub(super) fn refusal(gate: &Gate, failure: LoginFailure<'_>, head_only: bool) -> Reply {
+pub(super) fn refusal(gate: &HttpGate, failure: LoginFailure<'_>, head_only: bool) -> GateResponse {
     let kinds = gate.login_kinds();
     let mut reply = match kinds.contains(&LoginKind::S3) {
         true => error_of_s3(failure),
-        false => Reply {
+        false => GateResponse {
             status: StatusCode::UNAUTHORIZED,
             fields: vec![("Content-Type", "text/plain".into())],
             body: format!("fencegate: {}\n", failure.detail()).into(),
@@ -107,7 +107,7 @@ pub(super) fn refusal(gate: &Gate, failure: LoginFailure<'_>, head_only: bool) -
     }
     reply.fields.extend([
         ("Content-Length", reply.body.len().to_string()),
-        (LOGIN_FIELD, failure.word().into()),
+        (LOGIN_FIELD, failure.label().into()),
         ("Fencegate-Detail", failure.detail().into()),
         // The SDKs correct their clocks by it.
         (
@@ -121,15 +121,16 @@ pub(super) fn refusal(gate: &Gate, failure: LoginFailure<'_>, head_only: bool) -
     reply
 }
 
-fn error_of_s3(failure: LoginFailure<'_>) -> Reply {
+fn error_of_s3(failure: LoginFailure<'_>) -> GateResponse {
     let (status, code) = match failure {
         LoginFailure::Unknown => (StatusCode::FORBIDDEN, "InvalidAccessKeyId"),
         LoginFailure::WrongSecret(_) => (StatusCode::FORBIDDEN, "SignatureDoesNotMatch"),
-        LoginFailure::Flawed(Flaw::Skewed) => (StatusCode::FORBIDDEN, "RequestTimeTooSkewed"),
-        LoginFailure::Flawed(Flaw::Malformed(_)) => (StatusCode::BAD_REQUEST, "InvalidRequest"),
-        LoginFailure::Host | LoginFailure::Flawed(Flaw::Missing | Flaw::Unsigned | Flaw::Expired) => {
-            (StatusCode::FORBIDDEN, "AccessDenied")
-        }
+        LoginFailure::Invalid(HttpLoginError::Skewed) => (StatusCode::FORBIDDEN, "RequestTimeTooSkewed"),
+        LoginFailure::Invalid(HttpLoginError::Malformed(_)) => (StatusCode::BAD_REQUEST, "InvalidRequest"),
+        LoginFailure::HostNotAllowed
+        | LoginFailure::Invalid(
+            HttpLoginError::Missing | HttpLoginError::Unsigned | HttpLoginError::Expired,
+        ) => (StatusCode::FORBIDDEN, "AccessDenied"),
     };
     let id = request_id();
     let body = format!(
@@ -137,7 +138,7 @@ fn error_of_s3(failure: LoginFailure<'_>) -> Reply {
          <RequestId>{id}</RequestId></Error>",
         failure.detail()
     );
-    Reply {
+    GateResponse {
         status,
         fields: vec![
             ("Content-Type", "application/xml".into()),

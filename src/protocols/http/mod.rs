@@ -1,21 +1,21 @@
 //! The gate for HTTP/1.1 and HTTP/2. One task relays a request and its answer.
 //!
-//! [`client::Client::handle`] shows the way of a request: match the rule, read the tokens, compare them with
+//! [`client::RequestHandler::handle`] shows the way of a request: match the rule, read the tokens, compare them with
 //! the marks, wait for older writes, send all but the last piece, commit, send the last piece, pass the
 //! answer on, settle.
 //!
 //! `h1/` and `h2/` read what clients send. The other files see both as a [`side::ClientSide`].
 
-mod answer;
 mod body_budget;
 mod body_end;
 mod client;
 mod credentials;
 mod exchange;
 mod explain;
+mod gate_response;
 mod h1;
 mod h2;
-mod line;
+mod log_info;
 mod login;
 mod redirect;
 mod referer;
@@ -31,26 +31,30 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
-pub use self::answer::Answer;
-pub use self::client::Peer;
-use self::client::{PeerLink, Workspace};
-pub use self::settings::{CommitPoint, Errors, HttpKeys, Limits, Redirects, Settings, Upgrades};
-use crate::base::Idle;
-use crate::config::{Configured, Credentials, Listener, Reader};
-use crate::decide::rules::RuleSet;
-use crate::gate::upstream::Pool;
-use crate::gate::{self, Asked, CurrentGate, Protocol};
-use crate::net::Watched;
+pub use self::client::HttpPeer;
+use self::client::{ConnectedPeer, RequestWorkspace};
+pub use self::gate_response::HttpRefusal;
+pub use self::settings::{
+    CommitPointSetting, ErrorFormat, HttpKeys, HttpLimits, HttpSettings, RedirectPolicy, UpgradePolicy,
+};
+use crate::base::IdleFlag;
+use crate::config::{CheckedListener, ConfigReader, ListenerConfig, UpstreamCredentials};
+use crate::decide::rules::HttpRules;
+use crate::gate::upstream::UpstreamPool;
+use crate::gate::{self, CurrentGate, ExplainQuery, Protocol};
+use crate::net::WatchedFiles;
+#[doc(hidden)]
+pub use crate::released::names::protocols::http::*;
 
 /// HTTP/1.1 and HTTP/2.
 #[derive(Debug)]
 pub struct Http;
 
-type Gate = gate::Gate<Http>;
+type HttpGate = gate::Gate<Http>;
 
-impl Gate {
+impl HttpGate {
     fn commits_at_first_byte(&self) -> bool {
-        self.settings.keys.upstream.commit_point == CommitPoint::FirstByte
+        self.settings.keys.upstream.commit_point == CommitPointSetting::FirstByte
     }
 }
 
@@ -58,50 +62,60 @@ impl Protocol for Http {
     const WORD: &'static str = "http";
     const ABOUT: &'static str = "Clients speak HTTP/1.1 or HTTP/2.";
     type Keys = HttpKeys;
-    type Settings = Settings;
-    type Rules = RuleSet;
-    type Core = Core;
+    type Settings = HttpSettings;
+    type Rules = HttpRules;
+    type Core = HttpCore;
 
-    fn check(reader: &mut Reader, keys: HttpKeys) -> Option<Configured<Settings>> {
+    fn check(reader: &mut ConfigReader, keys: HttpKeys) -> Option<CheckedListener<HttpSettings>> {
         settings::check(reader, keys)
     }
 
-    fn rules(settings: &Settings) -> &Arc<RuleSet> {
+    fn rules(settings: &HttpSettings) -> &Arc<HttpRules> {
         &settings.rules
     }
 
-    fn max_waiting(settings: &Settings) -> usize {
+    fn max_waiting(settings: &HttpSettings) -> usize {
         settings.keys.limits.max_waiting
     }
 
-    fn credentials(settings: &Settings) -> Option<Arc<dyn Watched>> {
-        settings.credentials().map(Credentials::watched)
+    fn credentials(settings: &HttpSettings) -> Option<Arc<dyn WatchedFiles>> {
+        settings.credentials().map(UpstreamCredentials::watched)
     }
 
-    fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Result<String, String> {
+    fn explain(
+        listener: &ListenerConfig,
+        settings: &HttpSettings,
+        asked: &ExplainQuery,
+    ) -> Result<String, String> {
         explain::explain(listener, settings, asked, &[])
     }
 
     fn explain_with_body(
-        listener: &Listener,
-        settings: &Settings,
-        asked: &Asked,
+        listener: &ListenerConfig,
+        settings: &HttpSettings,
+        asked: &ExplainQuery,
         body: &[u8],
     ) -> Result<String, String> {
         explain::explain(listener, settings, asked, body)
     }
 
-    fn core(gate: &Gate) -> Core {
-        Core {
+    fn core(gate: &HttpGate) -> HttpCore {
+        HttpCore {
             pool: gate.pool(),
             spaces: Mutex::default(),
         }
     }
 
-    async fn serve(current_gate: CurrentGate<Self>, socket: TcpStream, address: SocketAddr, idle: Arc<Idle>) {
+    async fn serve(
+        current_gate: CurrentGate<Self>,
+        socket: TcpStream,
+        address: SocketAddr,
+        idle: Arc<IdleFlag>,
+    ) {
         let _best_effort = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
         let serving = current_gate.get();
-        let Some((stream, mut peer)) = PeerLink::accept(&serving.gate, socket, address, &idle).await else {
+        let Some((stream, mut peer)) = ConnectedPeer::accept(&serving.gate, socket, address, &idle).await
+        else {
             return;
         };
         if let Some((stream, inbox)) = h1::serve(&current_gate, serving, stream, &mut peer, &idle).await {
@@ -109,38 +123,38 @@ impl Protocol for Http {
         }
     }
 
-    fn sweep(core: &Core) {
+    fn sweep(core: &HttpCore) {
         core.pool.sweep();
     }
 
-    fn reset(core: &Core) {
+    fn reset(core: &HttpCore) {
         core.pool.reset();
     }
 
-    fn end(core: &Core) {
+    fn end(core: &HttpCore) {
         core.pool.close();
     }
 }
 
 /// What one core keeps for one gate.
 #[derive(Debug)]
-pub struct Core {
-    pool: Pool,
+pub struct HttpCore {
+    pool: UpstreamPool,
     /// Spare workspaces for streams of HTTP/2.
     #[expect(clippy::vec_box, reason = "they are lent, and moved as a pointer")]
-    spaces: Mutex<Vec<Box<Workspace>>>,
+    spaces: Mutex<Vec<Box<RequestWorkspace>>>,
 }
 
 /// How many spare workspaces a core keeps.
 const SPACES_MAX: usize = 512;
 
-impl Core {
-    fn lend_space(&self) -> Box<Workspace> {
+impl HttpCore {
+    fn lend_space(&self) -> Box<RequestWorkspace> {
         self.spaces.lock().pop().unwrap_or_default()
     }
 
-    fn take_space_back(&self, mut space: Box<Workspace>) {
-        space.leave();
+    fn take_space_back(&self, mut space: Box<RequestWorkspace>) {
+        space.reset();
         let mut spaces = self.spaces.lock();
         if spaces.len() < SPACES_MAX {
             spaces.push(space);

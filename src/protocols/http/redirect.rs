@@ -5,15 +5,15 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use super::answer::Answer;
+use super::gate_response::HttpRefusal;
 use crate::base::Reason;
-use crate::config::{Listener, Target};
+use crate::config::{ListenerConfig, UpstreamTarget};
 use crate::gate::admission::Refusal;
 use crate::wire::http1::{RequestHead, ResponseHead};
 
 /// The gate's address, as the client of one request has named it.
 #[derive(Debug, Default)]
-pub struct Origin {
+pub struct RequestOrigin {
     host: String,
     /// The request came with TLS.
     is_secure: bool,
@@ -25,16 +25,16 @@ pub struct Origin {
 
 /// The scheme, the host and the port of a URL.
 #[derive(Clone, Copy, Debug)]
-struct Place<'a> {
+struct UrlOrigin<'a> {
     is_secure: bool,
     /// An IPv6 address has no brackets.
     host: &'a str,
     port: u16,
 }
 
-impl Origin {
+impl RequestOrigin {
     /// Notes the origin of a request. A client that lies here only misleads itself.
-    pub fn note(&mut self, head: &RequestHead<'_, '_>, is_secure: bool) {
+    pub fn record(&mut self, head: &RequestHead<'_, '_>, is_secure: bool) {
         head.host.clone_into(&mut self.host);
         self.front_host.clear();
         (self.is_secure, self.front_is_secure) = (is_secure, is_secure);
@@ -55,16 +55,16 @@ impl Origin {
             false => &self.front_host,
         };
         let scheme = if self.front_is_secure { "https" } else { "http" };
-        Place::read(self.front_is_secure, host).map(|_| format!("{scheme}://{host}"))
+        UrlOrigin::read(self.front_is_secure, host).map(|_| format!("{scheme}://{host}"))
     }
 
     /// Whether a redirect to this URL would count as leading back.
-    pub(super) fn has(&self, url: &str, listener: &Listener) -> bool {
+    pub(super) fn has(&self, url: &str, listener: &ListenerConfig) -> bool {
         self.leads_back(url.as_bytes(), listener.bind, backend(listener))
     }
 
     /// Whether a client could take this answer to a write as the order to repeat it past the gate.
-    pub fn is_left_by(&self, head: &ResponseHead<'_, '_>, listener: &Listener) -> bool {
+    pub fn is_bypassed_by(&self, head: &ResponseHead<'_, '_>, listener: &ListenerConfig) -> bool {
         // After a 303 the client reads the result of its write, and a 304 leads nowhere.
         if !matches!(head.status, 300..=302 | 305..=399) {
             return false;
@@ -79,7 +79,7 @@ impl Origin {
     }
 
     /// Whether every client that follows this `Location` arrives at the gate.
-    fn leads_back(&self, location: &[u8], bind: SocketAddr, backend: Option<Place<'_>>) -> bool {
+    fn leads_back(&self, location: &[u8], bind: SocketAddr, backend: Option<UrlOrigin<'_>>) -> bool {
         let location = String::from_utf8_lossy(location.trim_ascii());
         let before_query = location.split(['?', '#']).next().unwrap_or_default();
         // Some clients read a backslash as a slash, leave tabs out, or trim all kinds of spaces.
@@ -95,40 +95,40 @@ impl Origin {
             _ => return !before_query.split('/').next().unwrap_or_default().contains(':'),
         };
         let authority = rest.split('/').next().unwrap_or_default();
-        Place::read(is_secure, authority).is_some_and(|place| {
+        UrlOrigin::read(is_secure, authority).is_some_and(|target| {
             // A client can name the backend in its Host field, for example for a signature.
-            !backend.is_some_and(|backend| backend.is(place)) && self.is_gate(place, bind)
+            !backend.is_some_and(|backend| backend.is(target)) && self.is_gate(target, bind)
         })
     }
 
-    fn is_gate(&self, place: Place<'_>, bind: SocketAddr) -> bool {
+    fn is_gate(&self, target: UrlOrigin<'_>, bind: SocketAddr) -> bool {
         let named = match self.front_host.is_empty() {
-            true => [Place::read(self.front_is_secure, &self.host), None],
+            true => [UrlOrigin::read(self.front_is_secure, &self.host), None],
             false => [
-                Place::read(self.front_is_secure, &self.front_host),
-                Place::read(self.is_secure, &self.host),
+                UrlOrigin::read(self.front_is_secure, &self.front_host),
+                UrlOrigin::read(self.is_secure, &self.host),
             ],
         };
-        let is_bound = place.is_secure == self.is_secure
-            && place.port == bind.port()
-            && place.host.parse() == Ok(bind.ip())
+        let is_bound = target.is_secure == self.is_secure
+            && target.port == bind.port()
+            && target.host.parse() == Ok(bind.ip())
             && !bind.ip().is_unspecified();
-        is_bound || named.into_iter().flatten().any(|named| named.is(place))
+        is_bound || named.into_iter().flatten().any(|named| named.is(target))
     }
 }
 
 /// What the client gets instead of a redirect. `is_sent`: the backend has got enough of the write to apply it.
 /// `doubtful`: the status is one of `in_doubt_statuses`.
-pub fn refusal(status: u16, is_sent: bool, doubtful: bool) -> Answer {
+pub fn refusal(status: u16, is_sent: bool, doubtful: bool) -> HttpRefusal {
     // Only these two ask for the same request again. The others can also follow a write that was applied.
     let in_doubt = is_sent && (doubtful || !matches!(status, 307 | 308));
     let outcome = match in_doubt {
         true => "The store may have applied the write",
         false => "The write was not applied",
     };
-    Answer {
+    HttpRefusal {
         in_doubt,
-        ..Answer::new(Reason::NotAllowed, detail(status, outcome))
+        ..HttpRefusal::new(Reason::NotAllowed, detail(status, outcome))
     }
 }
 
@@ -149,9 +149,9 @@ fn detail(status: u16, outcome: &str) -> String {
     )
 }
 
-impl<'a> Place<'a> {
+impl<'a> UrlOrigin<'a> {
     /// Reads `NAME` or `[ADDRESS]`, with or without `:PORT`. `None` for anything else, also with a user.
-    fn read(is_secure: bool, authority: &'a str) -> Option<Place<'a>> {
+    fn read(is_secure: bool, authority: &'a str) -> Option<UrlOrigin<'a>> {
         let (host, port) = match authority.rsplit_once(':') {
             Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => {
                 (host, port.parse().ok()?)
@@ -165,28 +165,28 @@ impl<'a> Place<'a> {
                 .filter(|ip| ip.parse::<IpAddr>().is_ok())?,
             None => Some(host).filter(|host| !host.is_empty() && host.bytes().all(is_plain))?,
         };
-        Some(Place {
+        Some(UrlOrigin {
             is_secure,
             host,
             port,
         })
     }
 
-    fn is(self, other: Place<'_>) -> bool {
+    fn is(self, other: UrlOrigin<'_>) -> bool {
         (self.is_secure, self.port) == (other.is_secure, other.port)
             && self.host.eq_ignore_ascii_case(other.host)
     }
 }
 
 /// Where the listener's backend is. `None` for a Unix socket.
-fn backend(listener: &Listener) -> Option<Place<'_>> {
+fn backend(listener: &ListenerConfig) -> Option<UrlOrigin<'_>> {
     match &listener.upstream.url.target {
-        Target::Tcp { host, port } => Some(Place {
+        UpstreamTarget::Tcp { host, port } => Some(UrlOrigin {
             is_secure: listener.upstream.tls.is_some(),
             host,
             port: *port,
         }),
-        Target::Unix { .. } => None,
+        UpstreamTarget::Unix { .. } => None,
     }
 }
 
@@ -198,16 +198,19 @@ fn first(value: &[u8]) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use super::{Origin, Place};
+    use super::{RequestOrigin, UrlOrigin};
     use crate::wire::http1::{HeaderStorage, parse_request};
 
     /// Checks the locations for a plain request with these fields, at 10.0.0.5:8080 in front of store:9000.
     #[track_caller]
     fn check(fields: &str, back: &[&str], past: &[&str]) {
         let raw = format!("PUT /a/b HTTP/1.1\r\n{fields}\r\n\r\n");
-        let (mut storage, mut origin) = (HeaderStorage::new(), Origin::default());
-        origin.note(&parse_request(raw.as_bytes(), &mut storage).unwrap(), false);
-        let (bind, backend) = ("10.0.0.5:8080".parse().unwrap(), Place::read(false, "store:9000"));
+        let (mut storage, mut origin) = (HeaderStorage::new(), RequestOrigin::default());
+        origin.record(&parse_request(raw.as_bytes(), &mut storage).unwrap(), false);
+        let (bind, backend) = (
+            "10.0.0.5:8080".parse().unwrap(),
+            UrlOrigin::read(false, "store:9000"),
+        );
         for location in back.iter().chain(past) {
             let leads_back = origin.leads_back(location.as_bytes(), bind, backend);
             assert_eq!(leads_back, back.contains(location), "{location:?}");

@@ -3,12 +3,12 @@
 //!
 //! The secret goes only on writes that a rule has admitted. It is never signed, so no error of the store repeats it.
 
-use super::answer::Answer;
-use crate::base::{Buf, Reason, Secret, percent};
+use super::gate_response::HttpRefusal;
+use crate::base::{ByteBuf, Reason, Secret, percent};
 use crate::wire::http1::{RequestHead, find_head_end};
 
 /// Puts the secret into the request in the outbox, in place of each earlier `Referer`.
-pub(super) fn add(secret: &Secret, outbox: &mut Buf) {
+pub(super) fn add(secret: &Secret, outbox: &mut ByteBuf) {
     let request = outbox.filled();
     let end = find_head_end(request, 0).expect("the gate has written this head");
     let (lines, rest) = request.split_at(end - b"\r\n".len());
@@ -32,7 +32,7 @@ pub(super) fn add(secret: &Secret, outbox: &mut Buf) {
 ///
 /// # Errors
 /// The signature covers the client's own `Referer`, so the secret would break it.
-pub(super) fn check_unsigned(head: &RequestHead<'_, '_>) -> Result<(), Answer> {
+pub(super) fn check_unsigned(head: &RequestHead<'_, '_>) -> Result<(), HttpRefusal> {
     let fields = head.fields.iter();
     let logins = fields.filter(|field| field.name.eq_ignore_ascii_case("authorization"));
     let query = head
@@ -44,7 +44,7 @@ pub(super) fn check_unsigned(head: &RequestHead<'_, '_>) -> Result<(), Answer> {
         .chain(query.as_deref())
         .any(signs_referer)
     {
-        true => Err(Answer::new(Reason::NotAllowed, SIGNED)),
+        true => Err(HttpRefusal::new(Reason::NotAllowed, SIGNED)),
         false => Ok(()),
     }
 }
@@ -65,12 +65,12 @@ const SIGNED: &str = "the gate needs the field Referer for the store's lock-down
 
 #[cfg(test)]
 mod tests {
-    use super::{Buf, Secret, add, signs_referer};
+    use super::{ByteBuf, Secret, add, signs_referer};
 
     #[test]
     fn the_secret_replaces_each_referer_of_the_head_and_nothing_else() {
         let secret = Secret::of_file(b"secret").unwrap();
-        let mut outbox = Buf::default();
+        let mut outbox = ByteBuf::default();
         let request = b"PUT /a HTTP/1.1\r\nreferer: a\r\nReferer-X: b\r\nREFERER:c\r\n\r\nReferer: d\r\n";
         outbox.end().extend_from_slice(request);
         add(&secret, &mut outbox);

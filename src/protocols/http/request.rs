@@ -1,19 +1,19 @@
 //! What the gate keeps of a request's head after it has read the head, and which heads it refuses by their form.
 
-use super::body_end::{BodyEnd, Payload};
+use super::body_end::{BodyEnd, PayloadEncoding};
 use super::site::OTHER_HOST;
-use super::{Settings, Upgrades};
+use super::{HttpSettings, UpgradePolicy};
 use crate::base::Reason;
 use crate::base::buf::BUF_MIN;
 use crate::base::field::is_named;
-use crate::decide::rules::verdict::Claims;
-use crate::decide::rules::{RuleSet, SAFE_METHODS};
-use crate::wire::http1::{Flaws, Framing, RequestHead, Version};
-use crate::wire::report::{Access, Fencing};
+use crate::decide::rules::verdict::RequestClaims;
+use crate::decide::rules::{HttpRules, SAFE_METHODS};
+use crate::wire::http1::{BodyFraming, HttpVersion, RequestHead, ViolationPolicy};
+use crate::wire::report::{FencingStatus, RequestAccess};
 
 /// What an exchange needs to know of a request. It is small, because it lives as long as the exchange.
 #[derive(Clone, Copy, Debug)]
-pub struct Facts {
+pub struct RequestFacts {
     /// The length of the head.
     pub head_len: usize,
     /// The method is HEAD, so answers have no body.
@@ -21,14 +21,14 @@ pub struct Facts {
     /// The request only claims a resource, and the gate itself answers: see `client/claim.rs`.
     pub claims: bool,
     /// The client's version.
-    pub version: Version,
+    pub version: HttpVersion,
     /// How the body ends.
-    pub framing: Framing,
+    pub framing: BodyFraming,
     /// Where the body of a write ends for the backend.
     pub(crate) body_end: BodyEnd,
-    pub(crate) payload: Payload,
+    pub(crate) payload: PayloadEncoding,
     /// What the answer tells a client that has said who holds its lock.
-    pub(crate) fencing: Option<Fencing>,
+    pub(crate) fencing: Option<FencingStatus>,
     /// The client keeps its connection.
     pub keep_alive: bool,
     /// The client waits for a 100.
@@ -40,7 +40,7 @@ pub struct Facts {
     /// It is a write. Until its rule is known, this says whether it could be one.
     pub write: bool,
     /// For `hold`, if it would take the method for the other kind.
-    pub(crate) access: Option<Access>,
+    pub(crate) access: Option<RequestAccess>,
     /// The client wants to speak another protocol, and the listener allows it.
     pub upgrade: bool,
     /// The client authenticates the connection as a whole, so no other client may use the backend's
@@ -48,18 +48,18 @@ pub struct Facts {
     pub connection_auth: bool,
 }
 
-impl Facts {
+impl RequestFacts {
     /// The facts of a head of `head_len` bytes.
     #[must_use]
-    pub fn of(head: &RequestHead<'_, '_>, head_len: usize, rules: &RuleSet) -> Facts {
-        let mut facts = Facts {
+    pub fn of(head: &RequestHead<'_, '_>, head_len: usize, rules: &HttpRules) -> RequestFacts {
+        let mut facts = RequestFacts {
             head_len,
             head_only: head.method == "HEAD",
             claims: false,
             version: head.version,
             framing: head.framing,
             body_end: BodyEnd::LastByte,
-            payload: Payload::Data,
+            payload: PayloadEncoding::Data,
             fencing: None,
             keep_alive: head.keep_alive,
             expect_continue: head.expect_continue,
@@ -68,7 +68,9 @@ impl Facts {
             write: rules.may_write(head.method),
             access: None,
             // An Upgrade field counts only if Connection names it (RFC 9110, 7.8), and never in HTTP/1.0.
-            upgrade: head.wants_upgrade && head.version == Version::V11 && head.connection_names("upgrade"),
+            upgrade: head.wants_upgrade
+                && head.version == HttpVersion::V11
+                && head.connection_names("upgrade"),
             connection_auth: head.connection_auth,
         };
         for field in head.fields {
@@ -85,12 +87,12 @@ impl Facts {
                     facts.is_partial |= field.name.eq_ignore_ascii_case("content-range")
                         || field.name.eq_ignore_ascii_case("content_range");
                 }
-                14 if is_named(field.name, b"fencing-holder") => facts.fencing = Some(Fencing::Ok),
+                14 if is_named(field.name, b"fencing-holder") => facts.fencing = Some(FencingStatus::Ok),
                 19 => facts.conditional |= field.name.eq_ignore_ascii_case("if-unmodified-since"),
                 28 if is_named(field.name, b"x-amz-decoded-content-length") => {
                     facts.payload = match field.value {
-                        b"0" => Payload::EmptyAwsChunks,
-                        _ => Payload::AwsChunks,
+                        b"0" => PayloadEncoding::EmptyAwsChunks,
+                        _ => PayloadEncoding::AwsChunks,
                     };
                 }
                 _ => {}
@@ -104,7 +106,7 @@ impl Facts {
     pub(super) fn set_write(&mut self, write: bool, method: &str) {
         self.write = write;
         if self.fencing.is_some() {
-            self.access = (write == SAFE_METHODS.contains(&method)).then(|| Access::of(write));
+            self.access = (write == SAFE_METHODS.contains(&method)).then(|| RequestAccess::of(write));
         }
     }
 
@@ -125,14 +127,14 @@ impl Facts {
 /// The largest head that is kept for a second try.
 const REPEATED_HEAD_MAX: usize = 2 * BUF_MIN;
 
-impl Settings {
+impl HttpSettings {
     /// Why an enforcing listener refuses a request before it asks any rule.
     #[inline]
-    pub(super) fn flaw_of(&self, head: &RequestHead<'_, '_>) -> Option<(Reason, &'static str)> {
-        if let Some(flaw) = head.flaw {
-            return Some((Reason::BadRequest, flaw.error().detail));
+    pub(super) fn head_violation(&self, head: &RequestHead<'_, '_>) -> Option<(Reason, &'static str)> {
+        if let Some(violation) = head.violation {
+            return Some((Reason::BadRequest, violation.error().detail));
         }
-        if head.wants_upgrade && self.keys.upgrades == Upgrades::Refuse {
+        if head.wants_upgrade && self.keys.upgrades == UpgradePolicy::Refuse {
             return Some((Reason::UpgradeRefused, "an upgraded connection can't be fenced"));
         }
         let detail = "the Host field is missing, and S3 needs it to tell the bucket";
@@ -141,20 +143,20 @@ impl Settings {
 
     /// How the listener reads heads.
     #[inline]
-    pub(super) fn flaws(&self) -> Flaws {
+    pub(super) fn violation_policy(&self) -> ViolationPolicy {
         match self.only_observes() {
-            true => Flaws::Noted,
-            false => Flaws::Refused,
+            true => ViolationPolicy::Record,
+            false => ViolationPolicy::Refuse,
         }
     }
 
     /// For a listener that only observes. A flaw of the head counts in place of what the rules say.
     #[inline(never)]
-    pub(super) fn waive_flaw_of(&self, head: &RequestHead<'_, '_>, claims: &mut Claims) {
-        if let Some((reason, detail)) = self.flaw_of(head) {
-            claims.waive_flaw(reason, detail);
+    pub(super) fn waive_head_violation(&self, head: &RequestHead<'_, '_>, claims: &mut RequestClaims) {
+        if let Some((reason, detail)) = self.head_violation(head) {
+            claims.waive_violation(reason, detail);
         } else if claims.objection().is_none() && self.site().is_some_and(|site| site.refuses(head.host)) {
-            claims.waive_flaw(Reason::NotAllowed, OTHER_HOST);
+            claims.waive_violation(Reason::NotAllowed, OTHER_HOST);
         }
     }
 }

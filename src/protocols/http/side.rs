@@ -1,7 +1,7 @@
 //! The client's side of one request. The rest of the gate doesn't see whether the client speaks HTTP/1.1
 //! (`h1/`) or HTTP/2 (`h2/`).
 //!
-//! No method here waits, except [`ClientSide::left`]. A `poll_` method is ready when the next call of its
+//! No method here waits, except [`ClientSide::wait_until_gone`]. A `poll_` method is ready when the next call of its
 //! partner can move something.
 
 use std::future::Future;
@@ -9,13 +9,13 @@ use std::io;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use super::Gate;
-use super::answer::{Answer, Reply};
-use super::request::Facts;
-use super::spliced::Unread;
-use crate::base::Buf;
-use crate::net::{SlowReader, Stream};
-use crate::wire::http1::{Framing, ResponseHead};
+use super::HttpGate;
+use super::gate_response::{GateResponse, HttpRefusal};
+use super::request::RequestFacts;
+use super::spliced::UnreadBody;
+use crate::base::ByteBuf;
+use crate::net::{NetStream, SlowReader};
+use crate::wire::http1::{BodyFraming, ResponseHead};
 
 /// A request and its answer, as the client sends and gets them.
 pub(crate) trait ClientSide: Send {
@@ -26,12 +26,12 @@ pub(crate) trait ClientSide: Send {
     fn head(&self) -> &[u8];
 
     /// Whether the body is known to have come with the head. Only for a request that is not open yet.
-    fn has_come(&self, framing: Framing) -> bool {
+    fn has_come(&self, framing: BodyFraming) -> bool {
         framing.is_empty()
     }
 
     /// The whole body, if it has come with the head and needs no copy. Only for a request that is not open yet.
-    fn body_at_hand(&self, framing: Framing) -> Option<&[u8]> {
+    fn body_at_hand(&self, framing: BodyFraming) -> Option<&[u8]> {
         framing.is_empty().then_some(&[])
     }
 
@@ -43,7 +43,12 @@ pub(crate) trait ClientSide: Send {
     ///
     /// # Errors
     /// The body is malformed.
-    fn open(&mut self, facts: &Facts, outbox: &mut Buf, gate: &Gate) -> Result<(), Answer>;
+    fn open(
+        &mut self,
+        facts: &RequestFacts,
+        outbox: &mut ByteBuf,
+        gate: &HttpGate,
+    ) -> Result<(), HttpRefusal>;
 
     /// Drops the head.
     fn forget_head(&mut self);
@@ -52,10 +57,10 @@ pub(crate) trait ClientSide: Send {
     ///
     /// # Errors
     /// The body is malformed.
-    fn pull(&mut self, outbox: &mut Buf, gate: &Gate) -> Result<Pulled, Answer>;
+    fn pull(&mut self, outbox: &mut ByteBuf, gate: &HttpGate) -> Result<PullOutcome, HttpRefusal>;
 
     /// The rest of the body, if it is in a socket and has the backend's framing.
-    fn unread(&mut self) -> Option<Unread<'_>> {
+    fn unread(&mut self) -> Option<UnreadBody<'_>> {
         None
     }
 
@@ -69,7 +74,7 @@ pub(crate) trait ClientSide: Send {
     fn is_whole(&self) -> bool;
 
     /// Throws away what has come of a refused request. True if the request is over.
-    fn skip(&mut self, facts: &Facts, gate: &Gate) -> bool;
+    fn skip(&mut self, facts: &RequestFacts, gate: &HttpGate) -> bool;
 
     /// Ready once the client has left, as far as that can be seen without a read or a write.
     fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()>;
@@ -81,25 +86,25 @@ pub(crate) trait ClientSide: Send {
     }
 
     /// Waits until the client has left.
-    fn left(&mut self) -> impl Future<Output = ()> + Send;
+    fn wait_until_gone(&mut self) -> impl Future<Output = ()> + Send;
 
     // ---- The answer.
 
     /// Sends an interim answer, if the client can take one.
-    fn hint(&mut self, head: &ResponseHead<'_, '_>);
+    fn send_interim_response(&mut self, head: &ResponseHead<'_, '_>);
 
     /// Tells the client to send its body.
-    fn proceed(&mut self);
+    fn send_continue(&mut self);
 
     /// Begins the final answer. `keep` says whether the connection may take another request after it. Returns
     /// whether it still may.
     fn begin(&mut self, head: &ResponseHead<'_, '_>, keep: bool) -> bool;
 
     /// The buffer into which the answer's body can be read directly. `None` if the body needs framing.
-    fn straight(&mut self) -> Option<&mut Buf>;
+    fn direct_buffer(&mut self) -> Option<&mut ByteBuf>;
 
     /// Adds a piece of the answer's body without copying it. `None` if that isn't possible.
-    fn splice(&mut self, _from: Unread<'_>) -> Option<io::Result<usize>> {
+    fn splice(&mut self, _from: UnreadBody<'_>) -> Option<io::Result<usize>> {
         None
     }
 
@@ -110,7 +115,7 @@ pub(crate) trait ClientSide: Send {
     fn finish(&mut self, trailers: &[u8]);
 
     /// Gives an answer of the gate's own. It replaces what was not sent yet.
-    fn say(&mut self, reply: Reply, keep: bool);
+    fn put_gate_response(&mut self, reply: GateResponse, keep: bool);
 
     /// Whether more of the answer may be added. This bounds the memory that a slow client takes.
     fn has_room(&self) -> bool;
@@ -131,17 +136,17 @@ pub(crate) trait ClientSide: Send {
     fn still_reads(&self, reader: &mut SlowReader, moved_at: Instant, timeout: Duration) -> bool;
 
     /// Throws away what was not sent.
-    fn forget_answer(&mut self);
+    fn discard_response(&mut self);
 
     /// The connection, for another protocol. `None` if it can't change its protocol.
-    fn wire(&mut self) -> Option<Wire<'_>> {
+    fn upgraded(&mut self) -> Option<UpgradedConnection<'_>> {
         None
     }
 }
 
 /// The result of [`ClientSide::pull`].
 #[derive(Debug)]
-pub enum Pulled {
+pub enum PullOutcome {
     /// Something was moved.
     Moved,
     /// There is nothing now.
@@ -152,7 +157,7 @@ pub enum Pulled {
 
 /// What the client's connection does after a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Next {
+pub enum AfterRequest {
     /// It takes another request.
     Request,
     /// It closes in order.
@@ -165,11 +170,11 @@ pub enum Next {
 
 /// A connection that changes its protocol.
 #[derive(Debug)]
-pub struct Wire<'a> {
+pub struct UpgradedConnection<'a> {
     /// The connection.
-    pub stream: &'a mut Stream,
+    pub stream: &'a mut NetStream,
     /// Bytes from the client.
-    pub inbox: &'a mut Buf,
+    pub inbox: &'a mut ByteBuf,
     /// Bytes for the client.
-    pub reply: &'a mut Buf,
+    pub reply: &'a mut ByteBuf,
 }

@@ -1,27 +1,27 @@
 //! `upstream.host`: the gate asks for one site of a server that has several, whatever name its client has used.
 //!
-//! A store compares the URLs in some fields with `Host`, so these get the site's name too. The site's own URLs in an
+//! A store compares the URLs in some fields with `UrlHost`, so these get the site's name too. The site's own URLs in an
 //! answer would lead the client past the gate, so they get the name under which the client knows the gate. Bodies stay as
 //! they are.
 
-use super::answer::Answer;
-use super::redirect::Origin;
+use super::gate_response::HttpRefusal;
+use super::redirect::RequestOrigin;
 use crate::base::Reason;
-use crate::base::url::Host;
-use crate::config::{Listener, Target, Url};
+use crate::base::url::UrlHost;
+use crate::config::{ListenerConfig, UpstreamTarget, UpstreamUrl};
 use crate::wire::http1::trailer_fields;
 
 /// The name and the scheme under which the backend is asked.
 #[derive(Clone, Copy)]
-pub(super) struct Site<'s> {
+pub(super) struct VirtualHost<'s> {
     /// `NAME` or `NAME:PORT`.
     pub(super) host: &'s str,
     pub(super) has_tls: bool,
-    /// The clients' signatures cover `Host`, so they must name the site themselves.
+    /// The clients' signatures cover `UrlHost`, so they must name the site themselves.
     pub(super) is_signed: bool,
 }
 
-impl Site<'_> {
+impl VirtualHost<'_> {
     /// Whether a client that has named the gate as `gate` has signed for another site.
     pub(super) fn refuses(self, gate: &str) -> bool {
         self.is_signed && after_host(&format!("http://{gate}"), self.host) != Some("")
@@ -31,10 +31,10 @@ impl Site<'_> {
     ///
     /// # Errors
     /// The client has signed for another site, or for a bucket in the host.
-    pub(super) fn name_in(self, head: &mut Vec<u8>, gate: &str) -> Result<(), Answer> {
+    pub(super) fn name_in(self, head: &mut Vec<u8>, gate: &str) -> Result<(), HttpRefusal> {
         if self.is_signed {
             return match self.refuses(gate) {
-                true => Err(Answer::new(Reason::NotAllowed, OTHER_HOST)),
+                true => Err(HttpRefusal::new(Reason::NotAllowed, OTHER_HOST)),
                 false => Ok(()),
             };
         }
@@ -57,7 +57,12 @@ impl Site<'_> {
     }
 
     /// The head of an answer with the gate's URLs in place of the site's. `None` if it has none.
-    pub(super) fn replace_in(self, head: &[u8], origin: &Origin, listener: &Listener) -> Option<Vec<u8>> {
+    pub(super) fn replace_in(
+        self,
+        head: &[u8],
+        origin: &RequestOrigin,
+        listener: &ListenerConfig,
+    ) -> Option<Vec<u8>> {
         let status = head.split(|byte| *byte == b' ').nth(1)?;
         // A client may know the gate by the store's name. Only a path is then sure to lead its redirect back.
         let is_sure = |url: &String| after_host(url, self.host).is_none() && origin.has(url, listener);
@@ -87,8 +92,10 @@ impl Site<'_> {
 
 /// For a client of HTTP/1.0 that has named no host: the head asks for the store by the name in its URL.
 #[cold]
-pub(super) fn name_store_in(head: &mut Vec<u8>, store: &Url) {
-    let Target::Tcp { .. } = store.target else { return };
+pub(super) fn name_store_in(head: &mut Vec<u8>, store: &UpstreamUrl) {
+    let UpstreamTarget::Tcp { .. } = store.target else {
+        return;
+    };
     let url = store.to_string();
     let usual_port = if store.scheme == "https" { ":443" } else { ":80" };
     let address = url.split_once("://").map_or(&*url, |(_, address)| address);
@@ -123,7 +130,7 @@ fn after_host<'u>(url: &'u str, host: &str) -> Option<&'u str> {
         .into_iter()
         .find(|(name, _)| scheme.eq_ignore_ascii_case(name))?;
     let (named, rest) = after.split_at(after.find(['/', '?', '#', '>']).unwrap_or(after.len()));
-    let address = |host| Some(Host::read(host)?.address(usual_port));
+    let address = |host| Some(UrlHost::read(host)?.address(usual_port));
     address(named)?
         .eq_ignore_ascii_case(&address(host)?)
         .then_some(rest)
@@ -134,9 +141,9 @@ pub(super) const OTHER_HOST: &str = "the request must have the store's name in H
 
 #[cfg(test)]
 mod tests {
-    use super::Site;
+    use super::VirtualHost;
 
-    const SITE: Site<'_> = Site {
+    const SITE: VirtualHost<'_> = VirtualHost {
         host: "files.test",
         has_tls: true,
         is_signed: false,

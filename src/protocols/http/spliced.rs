@@ -5,8 +5,8 @@
 
 use std::io::{self, Write as _};
 
-use crate::base::Buf;
-use crate::net::{SplicePipe, Stream};
+use crate::base::ByteBuf;
+use crate::net::{NetStream, SplicePipe};
 use crate::wire::http1::BodyReader;
 
 /// A shorter piece is cheaper to copy.
@@ -14,19 +14,19 @@ pub const SPLICED_MIN: usize = 32 * 1024;
 
 /// At most one piece.
 #[derive(Debug, Default)]
-pub struct Spliced {
+pub struct SplicedPiece {
     /// Never empty.
     pipe: Option<SplicePipe>,
     is_chunk: bool,
 }
 
 /// A body whose next bytes are still in the socket.
-pub struct Unread<'a> {
-    pub stream: &'a Stream,
+pub struct UnreadBody<'a> {
+    pub stream: &'a NetStream,
     pub body: &'a mut BodyReader,
 }
 
-impl Spliced {
+impl SplicedPiece {
     pub fn is_empty(&self) -> bool {
         self.pipe.is_none()
     }
@@ -39,9 +39,9 @@ impl Spliced {
     /// bytes have to be copied instead.
     pub fn read(
         &mut self,
-        from: Unread<'_>,
-        to: &Stream,
-        buffer: &mut Buf,
+        from: UnreadBody<'_>,
+        to: &NetStream,
+        buffer: &mut ByteBuf,
         is_chunk: bool,
         max: usize,
     ) -> Option<io::Result<usize>> {
@@ -57,7 +57,7 @@ impl Spliced {
         if is_chunk {
             let _memory_never_fails = write!(buffer.end(), "{len:x}\r\n");
         }
-        *self = Spliced {
+        *self = SplicedPiece {
             pipe: Some(pipe),
             is_chunk,
         };
@@ -65,7 +65,7 @@ impl Spliced {
     }
 
     /// Ends the piece if all of it has left.
-    pub fn finish(&mut self, buffer: &mut Buf) {
+    pub fn finish(&mut self, buffer: &mut ByteBuf) {
         if let Some(pipe) = self.pipe.take_if(|pipe| pipe.is_empty()) {
             pipe.give_back();
             if self.is_chunk {

@@ -1,36 +1,36 @@
 //! Finds out by the server's command table whether a command counts as a write.
 
-use super::keys::Keys;
-use crate::decide::rules::redis::{Command, RedisRules};
+use super::keys::CommandKeys;
+use crate::decide::rules::redis::{CommandSpec, RedisRules};
 
 /// What a command may write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Kind {
+pub struct CommandEffect {
     /// It counts as a write.
     pub write: bool,
     /// It may write keys that it doesn't name.
     pub undeclared: bool,
 }
 
-impl Kind {
+impl CommandEffect {
     /// The kind of a command that has keys.
     #[inline]
-    pub fn with_keys(write: bool) -> Kind {
+    pub fn with_keys(write: bool) -> CommandEffect {
         let undeclared = false;
-        Kind { write, undeclared }
+        CommandEffect { write, undeclared }
     }
 
     /// The kind of a command with these keys. `command` is its entry in the table.
     #[must_use]
-    pub fn of(command: Option<&Command>, keys: &Keys, rules: &RedisRules) -> Kind {
+    pub fn of(command: Option<&CommandSpec>, keys: &CommandKeys, rules: &RedisRules) -> CommandEffect {
         let keyless = keys.is_empty();
         let write = command.is_none_or(|command| {
             let is_harmless =
                 || !keys.is_unknown() && is_harmless(&command.name) && !is_guarded(&command.name, rules);
             command.writes() || keyless && !command.flags.readonly && !is_harmless()
         });
-        let open = keys.is_unknown() || command.is_none_or(Command::is_script);
-        Kind {
+        let open = keys.is_unknown() || command.is_none_or(CommandSpec::is_script);
+        CommandEffect {
             write,
             undeclared: keyless && open,
         }
@@ -38,7 +38,7 @@ impl Kind {
 }
 
 /// Whether a command that is no write also has no other effect, as `PUBLISH` or `CONFIG SET` have.
-pub(super) fn only_shows(command: &Command) -> bool {
+pub(super) fn only_shows(command: &CommandSpec) -> bool {
     const WITHOUT_FLAG: &str =
         "asking cluster info lastsave pubsub readonly readwrite role time unwatch watch";
     let first = command.name.split(' ').next();

@@ -1,7 +1,7 @@
 //! The control connection: the gate's own connection to the server. The gate uses it to read the server's
 //! command table, to ask for the keys of a command if the table can't tell them, and to unblock clients.
 //!
-//! Each core has one for each address and login (`controls.rs`). The command table is discarded with the connection, because a
+//! Each core has one for each address and login (`control_cache.rs`). The command table is discarded with the connection, because a
 //! server that was restarted may have other commands.
 //!
 //! Behind one address, a load balancer can lead two connections to two servers. So a question for a session only
@@ -15,52 +15,54 @@ use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use super::error_reply::ErrorReply;
-use super::link::OwnUser;
-use super::run::{INFO, run_id};
+use super::error_reply::RedisRefusal;
+use super::own_connection::OwnRedisUser;
+use super::run_id::{INFO, run_id};
 use super::tables;
-use super::{Settings, User};
-use crate::base::{Buf, Reason};
-use crate::clients::redis::Decoder;
-use crate::config::Listener;
-use crate::decide::rules::redis::Table;
-use crate::gate::upstream::{Amiss, Conn, NoConn, Pool, Route, Slots, Use};
+use super::{RedisSettings, RedisUser};
+use crate::base::{ByteBuf, Reason};
+use crate::clients::redis::ReplyDecoder;
+use crate::config::ListenerConfig;
+use crate::decide::rules::redis::CommandTable;
+use crate::gate::upstream::{
+    ConnPurpose, ConnSlots, PoolError, UpstreamConn, UpstreamPool, UpstreamProbeError, UpstreamRoute,
+};
 use crate::marks::keeper::Flight;
 use crate::observe::paced;
-use crate::wire::resp::{Value, write_command};
+use crate::wire::resp::{RespValue, write_command};
 
 /// The control connection of one core to one server.
 #[derive(Clone, Debug)]
-pub struct Control {
-    line: Arc<Line>,
+pub struct ControlConnection {
+    shared: Arc<ControlShared>,
     /// The `run_id` of the server that has to answer.
     run: Option<Arc<str>>,
 }
 
-/// What the clones of a [`Control`] share.
+/// What the clones of a [`ControlConnection`] share.
 #[derive(Debug)]
-struct Line {
-    pool: Pool,
-    user: OwnUser,
-    patience: Duration,
-    /// Taken out while a question is under way: see [`Control::in_time`].
-    connection: Mutex<Option<OpenConnection>>,
+struct ControlShared {
+    pool: UpstreamPool,
+    user: OwnRedisUser,
+    timeout: Duration,
+    /// Taken out while a question is under way: see [`ControlConnection::with_timeout`].
+    connection: Mutex<Option<OpenControlConnection>>,
 }
 
 /// An authenticated connection, and the command table that the server sent on it.
 #[derive(Debug)]
-struct OpenConnection {
-    conn: Conn,
-    table: Arc<Table>,
+struct OpenControlConnection {
+    conn: UpstreamConn,
+    table: Arc<CommandTable>,
     read_at: Instant,
     /// When the last `PING` was sent that the server has answered.
     pinged_at: Option<Instant>,
-    run: Run,
+    run: ServerRunId,
 }
 
 /// The `run_id` of a connection's server.
 #[derive(Debug)]
-enum Run {
+enum ServerRunId {
     NotAsked,
     Is(String),
     /// The gate's user may not ask, so only the address counts.
@@ -72,10 +74,10 @@ enum Run {
 pub enum ControlError {
     /// The server can't be connected.
     #[error(transparent)]
-    NoConn(#[from] NoConn),
+    NoConn(#[from] PoolError),
     /// The server has not answered. It may be busy with another client's slow command.
     #[error("the store has not answered the gate's own question within {0:?}")]
-    Late(Duration),
+    TimedOut(Duration),
     /// The connection broke, or the answer can't be read.
     #[error("asking the store failed: {0}")]
     Broken(#[from] io::Error),
@@ -102,36 +104,38 @@ pub enum ControlError {
 
 impl ControlError {
     /// The refusal of a command that needed the answer.
-    pub(super) fn refusal(&self) -> ErrorReply {
+    pub(super) fn refusal(&self) -> RedisRefusal {
         let is_misconfigured = match self {
             ControlError::NoServer { .. } => true,
             ControlError::Refused { text, .. } => lacks_rights(text.as_bytes()),
             ControlError::NoConn(_)
-            | ControlError::Late(_)
+            | ControlError::TimedOut(_)
             | ControlError::Broken(_)
             | ControlError::OtherServer => false,
         };
-        ErrorReply {
+        RedisRefusal {
             is_misconfigured,
-            ..ErrorReply::new(Reason::UpstreamUnreachable, self.to_string())
+            ..RedisRefusal::new(Reason::UpstreamUnreachable, self.to_string())
         }
     }
 
     /// The same for people who configure the gate. `secured`: the gate speaks TLS to the server.
-    pub fn into_amiss(self, secured: bool) -> Amiss {
+    pub fn into_probe_error(self, secured: bool) -> UpstreamProbeError {
         let advice = match self {
-            ControlError::NoConn(NoConn::Unreachable(error)) => return Amiss::unreachable(error, secured),
+            ControlError::NoConn(PoolError::Unreachable(error)) => {
+                return UpstreamProbeError::unreachable(error, secured);
+            }
             ControlError::Broken(_) | ControlError::NoServer { .. } => {
                 "; upstream.url has to lead to a Redis server; if the server uses TLS, set upstream.tls"
             }
-            ControlError::Late(_) => {
+            ControlError::TimedOut(_) => {
                 "; does upstream.url lead to a Redis server? If the server is only busy, the gate waits for it"
             }
-            ControlError::NoConn(NoConn::Full) | ControlError::OtherServer | ControlError::Refused { .. } => {
-                ""
-            }
+            ControlError::NoConn(PoolError::Full)
+            | ControlError::OtherServer
+            | ControlError::Refused { .. } => "",
         };
-        Amiss {
+        UpstreamProbeError {
             problem: self.into(),
             advice,
         }
@@ -139,49 +143,52 @@ impl ControlError {
 }
 
 /// A larger answer is an error.
-const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
+const REPLY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// A command that the table lacks may be new on the server. Then the table is read again, but only if it is
 /// older than this.
 const TABLE_AGE_MIN: Duration = Duration::from_secs(1);
 /// How long an open connection may take to answer. After that a new one is tried, because the old one may be dead.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-impl Control {
+impl ControlConnection {
     /// Makes a control connection to a listener's server. It is opened for the first question. Each question
-    /// may take as long as `patience`, and that includes the wait for earlier questions.
+    /// may take as long as `timeout`, and that includes the wait for earlier questions.
     #[must_use]
     pub fn new(
-        listener: &Listener,
-        route: Option<&Arc<Route>>,
-        settings: &Settings,
-        patience: Duration,
-    ) -> Control {
-        Control::over(
-            Control::pool(listener).along(route),
-            OwnUser::of(listener, settings),
-            patience,
+        listener: &ListenerConfig,
+        route: Option<&Arc<UpstreamRoute>>,
+        settings: &RedisSettings,
+        timeout: Duration,
+    ) -> ControlConnection {
+        ControlConnection::over(
+            ControlConnection::pool(listener).with_route(route),
+            OwnRedisUser::of(listener, settings),
+            timeout,
         )
     }
 
     /// It doesn't share the slots of the clients, because it must not wait until a client's connection ends.
-    pub(super) fn pool(listener: &Listener) -> Pool {
-        Pool::new(listener, Slots::new(1))
+    pub(super) fn pool(listener: &ListenerConfig) -> UpstreamPool {
+        UpstreamPool::new(listener, ConnSlots::new(1))
     }
 
-    /// Like [`Control::new`], with a pool from [`Control::pool`].
-    pub(super) fn over(pool: Pool, user: OwnUser, patience: Duration) -> Control {
-        let line = Arc::new(Line {
+    /// Like [`ControlConnection::new`], with a pool from [`ControlConnection::pool`].
+    pub(super) fn over(pool: UpstreamPool, user: OwnRedisUser, timeout: Duration) -> ControlConnection {
+        let line = Arc::new(ControlShared {
             pool,
             user,
-            patience,
+            timeout,
             connection: Mutex::new(None),
         });
-        Control { line, run: None }
+        ControlConnection {
+            shared: line,
+            run: None,
+        }
     }
 
     /// Its questions fail if they can't reach the server with this `run_id`.
-    pub(super) fn for_run(self, run: Option<Arc<str>>) -> Control {
-        Control { run, ..self }
+    pub(super) fn for_run(self, run: Option<Arc<str>>) -> ControlConnection {
+        ControlConnection { run, ..self }
     }
 
     /// Whether an answer of the server with this `run_id` will do.
@@ -194,7 +201,7 @@ impl Control {
     ///
     /// # Errors
     /// [`ControlError`].
-    pub async fn table(&self) -> Result<Arc<Table>, ControlError> {
+    pub async fn table(&self) -> Result<Arc<CommandTable>, ControlError> {
         self.read_table(false).await
     }
 
@@ -202,20 +209,20 @@ impl Control {
     ///
     /// # Errors
     /// [`ControlError`].
-    pub async fn newer_table(&self) -> Result<Arc<Table>, ControlError> {
+    pub async fn newer_table(&self) -> Result<Arc<CommandTable>, ControlError> {
         self.read_table(true).await
     }
 
-    async fn read_table(&self, anew: bool) -> Result<Arc<Table>, ControlError> {
+    async fn read_table(&self, anew: bool) -> Result<Arc<CommandTable>, ControlError> {
         let called_at = Instant::now();
-        self.in_time(async {
-            let mut held = self.line.connection.lock().await;
+        self.with_timeout(async {
+            let mut held = self.shared.connection.lock().await;
             if let Some(mut connection) = held.take()
                 && self.fits(&mut connection).await
                 && match anew {
                     true => connection.read_at.elapsed() < TABLE_AGE_MIN,
                     // Only a restart takes commands away, and this is the run that has the session.
-                    false if self.run.is_some() && matches!(connection.run, Run::Is(_)) => true,
+                    false if self.run.is_some() && matches!(connection.run, ServerRunId::Is(_)) => true,
                     // Clients that connect together share a `PING`.
                     false => connection.pinged_at > Some(called_at) || is_alive(&mut connection).await,
                 }
@@ -235,24 +242,24 @@ impl Control {
     /// [`ControlError`].
     pub async fn unblock(&self, client: i64) -> Result<(), ControlError> {
         let id = client.to_string();
-        let question: [&[u8]; 4] = [b"CLIENT", b"UNBLOCK", id.as_bytes(), b"ERROR"];
-        match self.exchange(&question).await? {
-            Value::Integer(_unblocked) => Ok(()),
-            answer => Err(refused("CLIENT UNBLOCK", &answer)),
+        let query: [&[u8]; 4] = [b"CLIENT", b"UNBLOCK", id.as_bytes(), b"ERROR"];
+        match self.exchange(&query).await? {
+            RespValue::Integer(_unblocked) => Ok(()),
+            reply => Err(refused("CLIENT UNBLOCK", &reply)),
         }
     }
 
     /// Whether the gate's user may run this harmless command. The server checks that when it queues the command, so
     /// it runs only if the user may not begin a transaction.
     pub(super) async fn may_run(&self, command: &[&[u8]]) -> Result<bool, ControlError> {
-        self.in_time(async {
-            let mut held = self.line.connection.lock().await;
+        self.with_timeout(async {
+            let mut held = self.shared.connection.lock().await;
             let mut connection = match held.take() {
                 Some(connection) => connection,
                 None => self.open().await?,
             };
-            let answers = exchange_all(&mut connection.conn, [&[b"MULTI"], command, &[b"DISCARD"]]).await?;
-            let [began, is_allowed, ended] = answers.map(|answer| !matches!(answer, Value::Error(_)));
+            let replies = exchange_all(&mut connection.conn, [&[b"MULTI"], command, &[b"DISCARD"]]).await?;
+            let [began, is_allowed, ended] = replies.map(|reply| !matches!(reply, RespValue::Error(_)));
             // In an open transaction, later questions would only be queued.
             *held = (ended || !began).then_some(connection);
             Ok(is_allowed)
@@ -261,105 +268,113 @@ impl Control {
     }
 
     /// Asks on a connection of its own, which is closed after the answer.
-    pub(super) async fn ask_once(&self, question: &[&[u8]]) -> Result<Value, ControlError> {
-        self.in_time(async {
+    pub(super) async fn query_once(&self, query: &[&[u8]]) -> Result<RespValue, ControlError> {
+        self.with_timeout(async {
             let mut conn = self.logged_in().await?;
-            let answer = exchange(&mut conn, question).await?;
+            let reply = exchange(&mut conn, query).await?;
             conn.close();
-            Ok(answer)
+            Ok(reply)
         })
         .await
     }
 
     /// Closes the connection.
     pub fn close(&self) {
-        if let Ok(mut held) = self.line.connection.try_lock()
+        if let Ok(mut held) = self.shared.connection.try_lock()
             && let Some(connection) = held.take()
         {
             connection.conn.close();
         }
     }
 
-    pub(super) async fn exchange(&self, question: &[&[u8]]) -> Result<Value, ControlError> {
-        let [answer] = self.ask_all([question]).await?;
-        Ok(answer)
+    pub(super) async fn exchange(&self, query: &[&[u8]]) -> Result<RespValue, ControlError> {
+        let [reply] = self.query_all([query]).await?;
+        Ok(reply)
     }
 
     /// Asks on the open connection. If that fails, it asks again on a new one: a server may close a
     /// connection that was idle. All answers come from one connection.
-    pub(super) async fn ask_all<const N: usize>(
+    pub(super) async fn query_all<const N: usize>(
         &self,
-        questions: [&[&[u8]]; N],
-    ) -> Result<[Value; N], ControlError> {
-        self.in_time(async {
-            let mut held = self.line.connection.lock().await;
+        queries: [&[&[u8]]; N],
+    ) -> Result<[RespValue; N], ControlError> {
+        self.with_timeout(async {
+            let mut held = self.shared.connection.lock().await;
             if let Some(mut connection) = held.take()
                 && self.fits(&mut connection).await
-                && let Some(Ok(answers)) = unless_silent(exchange_all(&mut connection.conn, questions)).await
+                && let Some(Ok(replies)) =
+                    with_silence_timeout(exchange_all(&mut connection.conn, queries)).await
             {
                 *held = Some(connection);
-                return Ok(answers);
+                return Ok(replies);
             }
             let mut connection = self.open().await?;
-            let answers = exchange_all(&mut connection.conn, questions).await?;
+            let replies = exchange_all(&mut connection.conn, queries).await?;
             *held = Some(connection);
-            Ok(answers)
+            Ok(replies)
         })
         .await
     }
 
     /// While a question is under way, the connection is taken out of `self.line.connection`. After an error or a
     /// timeout it is dropped. If it went back, the next question would read this question's answer.
-    pub(super) async fn in_time<T>(
+    pub(super) async fn with_timeout<T>(
         &self,
-        question: impl Future<Output = Result<T, ControlError>>,
+        query: impl Future<Output = Result<T, ControlError>>,
     ) -> Result<T, ControlError> {
-        let answered = timeout(self.line.patience, question).await;
-        answered.unwrap_or(Err(ControlError::Late(self.line.patience)))
+        let answered = timeout(self.shared.timeout, query).await;
+        answered.unwrap_or(Err(ControlError::TimedOut(self.shared.timeout)))
     }
 
-    async fn logged_in(&self) -> Result<Conn, ControlError> {
-        let mut conn = self.line.pool.connect(Use::Other, self.line.patience).await?;
-        if let Some(user) = self.line.user.current() {
+    async fn logged_in(&self) -> Result<UpstreamConn, ControlError> {
+        let mut conn = self
+            .shared
+            .pool
+            .connect(ConnPurpose::Other, self.shared.timeout)
+            .await?;
+        if let Some(user) = self.shared.user.current() {
             log_in(&mut conn, &user).await?;
         }
         Ok(conn)
     }
 
-    async fn open(&self) -> Result<OpenConnection, ControlError> {
+    async fn open(&self) -> Result<OpenControlConnection, ControlError> {
         let mut conn = self.logged_in().await?;
-        let answer = exchange(&mut conn, &[b"COMMAND"]).await?;
-        let table = tables::read(&answer).ok_or_else(|| refused("COMMAND", &answer))?;
+        let reply = exchange(&mut conn, &[b"COMMAND"]).await?;
+        let table = tables::read(&reply).ok_or_else(|| refused("COMMAND", &reply))?;
         tracing::debug!(commands = table.len(), "the store's commands are read");
-        let mut connection = OpenConnection {
+        let mut connection = OpenControlConnection {
             conn,
             table: Arc::new(table),
             read_at: Instant::now(),
             pinged_at: None,
-            run: Run::NotAsked,
+            run: ServerRunId::NotAsked,
         };
         self.check_run(&mut connection).await?;
         Ok(connection)
     }
 
     /// Whether an older connection leads to the server that has to answer.
-    async fn fits(&self, connection: &mut OpenConnection) -> bool {
-        matches!(unless_silent(self.check_run(connection)).await, Some(Ok(())))
+    async fn fits(&self, connection: &mut OpenControlConnection) -> bool {
+        matches!(
+            with_silence_timeout(self.check_run(connection)).await,
+            Some(Ok(()))
+        )
     }
 
     /// It only asks if a session's run is known. So a proxy that closes a connection for `INFO` is never asked.
-    async fn check_run(&self, connection: &mut OpenConnection) -> Result<(), ControlError> {
-        if self.run.is_some() && matches!(connection.run, Run::NotAsked) {
+    async fn check_run(&self, connection: &mut OpenControlConnection) -> Result<(), ControlError> {
+        if self.run.is_some() && matches!(connection.run, ServerRunId::NotAsked) {
             let info = exchange(&mut connection.conn, INFO).await?;
             connection.run = match run_id(&info) {
-                Some(run) => Run::Is(run),
-                None if info.has_code("NOPERM") => Run::Hidden,
+                Some(run) => ServerRunId::Is(run),
+                None if info.has_code("NOPERM") => ServerRunId::Hidden,
                 None => return Err(refused("INFO", &info)),
             };
         }
         match &connection.run {
-            Run::Is(run) if !self.accepts(run) => Err(ControlError::OtherServer),
-            Run::Is(_) | Run::Hidden | Run::NotAsked => Ok(()),
+            ServerRunId::Is(run) if !self.accepts(run) => Err(ControlError::OtherServer),
+            ServerRunId::Is(_) | ServerRunId::Hidden | ServerRunId::NotAsked => Ok(()),
         }
     }
 }
@@ -368,8 +383,8 @@ impl Control {
 ///
 /// # Errors
 /// [`ControlError`].
-pub async fn log_in(conn: &mut Conn, user: &User) -> Result<(), ControlError> {
-    let Value::Error(text) = exchange(conn, &user.auth()).await? else {
+pub async fn log_in(conn: &mut UpstreamConn, user: &RedisUser) -> Result<(), ControlError> {
+    let RespValue::Error(text) = exchange(conn, &user.auth()).await? else {
         return Ok(());
     };
     // Only the error's code is kept, because a server that doesn't know AUTH repeats its arguments.
@@ -382,58 +397,61 @@ pub async fn log_in(conn: &mut Conn, user: &User) -> Result<(), ControlError> {
 }
 
 /// Whether the server behind an older connection answers on it.
-async fn is_alive(connection: &mut OpenConnection) -> bool {
+async fn is_alive(connection: &mut OpenControlConnection) -> bool {
     let sent_at = Instant::now();
-    let answer = unless_silent(exchange(&mut connection.conn, &[b"PING"])).await;
-    connection.pinged_at = matches!(answer, Some(Ok(_))).then_some(sent_at);
+    let reply = with_silence_timeout(exchange(&mut connection.conn, &[b"PING"])).await;
+    connection.pinged_at = matches!(reply, Some(Ok(_))).then_some(sent_at);
     connection.pinged_at.is_some()
 }
 
 /// Waits for an answer on an older connection. After `None` the caller has to drop that connection.
-async fn unless_silent<T>(answer: impl Future<Output = T>) -> Option<T> {
-    let answer = timeout(SILENCE_MAX, answer).await.ok();
-    if answer.is_none() {
+async fn with_silence_timeout<T>(reply: impl Future<Output = T>) -> Option<T> {
+    let reply = timeout(SILENCE_MAX, reply).await.ok();
+    if reply.is_none() {
         paced!(
             info,
             "the store has been silent on the gate's own connection for 5s; the gate opens a new one"
         );
     }
-    answer
+    reply
 }
 
 /// Asks all questions in one round trip.
-async fn exchange_all<const N: usize>(conn: &mut Conn, questions: [&[&[u8]]; N]) -> io::Result<[Value; N]> {
-    let mut outbox = Buf::default();
-    for question in questions {
-        write_command(outbox.end(), question.iter().copied());
+async fn exchange_all<const N: usize>(
+    conn: &mut UpstreamConn,
+    queries: [&[&[u8]]; N],
+) -> io::Result<[RespValue; N]> {
+    let mut outbox = ByteBuf::default();
+    for query in queries {
+        write_command(outbox.end(), query.iter().copied());
     }
     // The gate's questions change nothing that is fenced.
     conn.send_whole(&mut Flight::unfenced(), &mut outbox).await?;
-    let mut answers = [const { Value::Null }; N];
-    for answer in &mut answers {
-        *answer = read_answer(conn).await?;
+    let mut replies = [const { RespValue::Null }; N];
+    for reply in &mut replies {
+        *reply = read_reply(conn).await?;
     }
-    Ok(answers)
+    Ok(replies)
 }
 
-async fn exchange(conn: &mut Conn, words: &[&[u8]]) -> io::Result<Value> {
-    let [answer] = exchange_all(conn, [words]).await?;
-    Ok(answer)
+async fn exchange(conn: &mut UpstreamConn, words: &[&[u8]]) -> io::Result<RespValue> {
+    let [reply] = exchange_all(conn, [words]).await?;
+    Ok(reply)
 }
 
-async fn read_answer(conn: &mut Conn) -> io::Result<Value> {
-    let mut decoder = Decoder::default();
+async fn read_reply(conn: &mut UpstreamConn) -> io::Result<RespValue> {
+    let mut decoder = ReplyDecoder::default();
     loop {
-        let taken = decoder.take(&mut conn.inbox, ANSWER_BYTES_MAX);
-        if let Some(answer) = taken.map_err(io::Error::other)? {
-            return Ok(answer);
+        let taken = decoder.take(&mut conn.inbox, REPLY_BYTES_MAX);
+        if let Some(reply) = taken.map_err(io::Error::other)? {
+            return Ok(reply);
         }
         conn.read_more().await?;
     }
 }
 
-fn refused(what: &'static str, answer: &Value) -> ControlError {
-    let Value::Error(text) = answer else {
+fn refused(what: &'static str, reply: &RespValue) -> ControlError {
+    let RespValue::Error(text) = reply else {
         return ControlError::NoServer { what };
     };
     ControlError::Refused {

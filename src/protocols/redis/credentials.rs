@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use super::command::lower;
 use crate::base::Secret;
-use crate::config::{AllowKeys, Client, Credentials, File, Optional, Reader, Text};
+use crate::config::{AllowKeys, AllowedClient, ConfigReader, File, Optional, Text, UpstreamCredentials};
 use crate::section;
-use crate::wire::login::Login;
+use crate::wire::login::HttpLogin;
 
 /// A user of the server.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct User {
+pub struct RedisUser {
     /// The name; without one it is the default user.
     pub username: Option<String>,
     /// The password.
@@ -20,15 +20,15 @@ pub struct User {
 
 /// A login that the gate has checked.
 #[derive(Clone, Debug)]
-pub struct LoggedIn {
-    pub(crate) client: Arc<Client>,
+pub struct CheckedRedisLogin {
+    pub(crate) client: Arc<AllowedClient>,
     /// It is checked again after a reload.
-    pub user: User,
+    pub user: RedisUser,
 }
 
-impl User {
-    pub(super) fn login(&self) -> Login<'_> {
-        Login::Password {
+impl RedisUser {
+    pub(super) fn login(&self) -> HttpLogin<'_> {
+        HttpLogin::Password {
             user: self.username.as_deref().unwrap_or("default").as_bytes(),
             password: self.password.reveal().as_bytes(),
         }
@@ -48,7 +48,7 @@ impl User {
 
 section! {
     /// How the gate logs in to the server.
-    pub struct CredentialKeys = "credentials" => Credentials<User> {
+    pub struct RedisCredentialKeys = "credentials" => UpstreamCredentials<RedisUser> {
         /// The user's name. If left out, the default user.
         username: Optional<Text> => "gate",
         /// The file with the user's password.
@@ -59,11 +59,11 @@ section! {
     }
 }
 
-impl CredentialKeys {
-    fn check(self, reader: &mut Reader) -> Option<Credentials<User>> {
+impl RedisCredentialKeys {
+    fn check(self, reader: &mut ConfigReader) -> Option<UpstreamCredentials<RedisUser>> {
         let files = [("password_file", Some(self.password_file))];
-        Credentials::load(reader, &self.places, files, self.allow, move |files| {
-            Ok(User {
+        UpstreamCredentials::load(reader, &self.places, files, self.allow, move |files| {
+            Ok(RedisUser {
                 username: self.username.clone(),
                 password: files.password("password_file")?,
             })
@@ -117,7 +117,7 @@ pub fn hello_without_auth<'w>(words: &[&'w [u8]]) -> Option<Vec<&'w [u8]>> {
 }
 
 /// The login in an `AUTH` or a `HELLO`. `None` if there are several, because servers differ in which one counts.
-pub(super) fn login_in(words: &[&[u8]]) -> Option<User> {
+pub(super) fn login_in(words: &[&[u8]]) -> Option<RedisUser> {
     let is = |word: &[u8], known: &str| word.eq_ignore_ascii_case(known.as_bytes());
     let (username, password) = match *words {
         [auth, password] if is(auth, "auth") => (None, password),
@@ -131,7 +131,7 @@ pub(super) fn login_in(words: &[&[u8]]) -> Option<User> {
         }
         _ => return None,
     };
-    Some(User {
+    Some(RedisUser {
         username: username
             .map(|name| String::from_utf8(name.to_vec()))
             .transpose()

@@ -12,7 +12,7 @@ use crate::wire::resp::write_error;
 
 /// A refusal of a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ErrorReply {
+pub struct RedisRefusal {
     /// The part that all protocols have.
     pub refusal: Refusal,
     /// The index of the rule that refuses the command.
@@ -32,17 +32,17 @@ pub struct ErrorReply {
 /// Longer names are cut in the answer. The log has them whole.
 const NAME_CHARS_MAX: usize = 200;
 
-impl ErrorReply {
+impl RedisRefusal {
     /// A refusal that names nothing yet.
     #[must_use]
-    pub fn new(reason: Reason, detail: impl Into<String>) -> ErrorReply {
-        ErrorReply::by(None, Refusal::new(reason, detail))
+    pub fn new(reason: Reason, detail: impl Into<String>) -> RedisRefusal {
+        RedisRefusal::by(None, Refusal::new(reason, detail))
     }
 
     /// A refusal by this rule.
     #[must_use]
-    pub fn by(rule: Option<usize>, refusal: Refusal) -> ErrorReply {
-        ErrorReply {
+    pub fn by(rule: Option<usize>, refusal: Refusal) -> RedisRefusal {
+        RedisRefusal {
             refusal,
             rule,
             command: None,
@@ -55,14 +55,14 @@ impl ErrorReply {
 
     /// Adds the command's name.
     #[must_use]
-    pub fn for_command(mut self, command: &str) -> ErrorReply {
+    pub fn for_command(mut self, command: &str) -> RedisRefusal {
         self.command = Some(command.to_ascii_uppercase());
         self
     }
 
     /// Adds the refused key. If the rules object to it, the text names it too, with the command.
     #[must_use]
-    pub fn for_key(mut self, key: Option<&[u8]>) -> ErrorReply {
+    pub fn for_key(mut self, key: Option<&[u8]>) -> RedisRefusal {
         // One byte more than is shown, so that a longer key gets its `…`.
         let start = key.map(|key| &key[..key.len().min(TEXT_BYTES_MAX + 1)]);
         self.key = start.map(|start| String::from_utf8_lossy(start).into());
@@ -108,7 +108,9 @@ impl ErrorReply {
         }
         // For a stale token, the two numbers are enough, unless one is a floor or the tokens went back.
         if !refusal.detail.is_empty()
-            && (refusal.reason != Reason::StaleToken || refusal.is_by_floor() || refusal.is_gone_back())
+            && (refusal.reason != Reason::StaleToken
+                || refusal.is_by_floor()
+                || refusal.is_by_token_regression())
         {
             let _ = write!(text, ": {}", refusal.detail);
         }
@@ -143,12 +145,12 @@ fn words(reason: Reason) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use super::ErrorReply;
+    use super::RedisRefusal;
     use crate::base::Reason;
 
     #[test]
     fn a_stale_token_reads_as_documented() {
-        let mut error = ErrorReply::new(Reason::StaleToken, "");
+        let mut error = RedisRefusal::new(Reason::StaleToken, "");
         error.refusal.resource = Some("orders/1\r\n+OK".into());
         error.refusal.token = Some("33".into());
         error.refusal.highest = Some("34".into());

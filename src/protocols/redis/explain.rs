@@ -3,22 +3,29 @@
 
 use std::sync::Arc;
 
-use super::classify::Kind;
+use super::classify::CommandEffect;
 use super::command::ConnectionCommand;
 use super::control::ControlError;
 use super::credentials::{TOUCHES_SECRETS, touches_secrets};
-use super::keys::{Keys, ask_for_keys};
+use super::keys::{CommandKeys, query_keys};
 use super::sentinel::{NO_SENTINEL, asks_for_addresses};
-use super::{Settings, interactive_control};
-use crate::config::{Credentials, Listener};
-use crate::decide::rules::redis::{Act, Carrier, Identity, Notes, Place, RedisRules, Table, Touched, Unread};
-use crate::decide::rules::verdict::{Claims, Verdict};
-use crate::decide::rules::{BY_LOCK, Missing, Scope, Sender};
-use crate::gate::upstream::Following;
-use crate::gate::{Asked, Lines, Unit};
+use super::{RedisSettings, interactive_control};
+use crate::config::{ListenerConfig, UpstreamCredentials};
+use crate::decide::rules::redis::{
+    CommandTable, ConnectionTokens, FencePosition, KeyLookup, RedisRuleInput, RedisRules, RedisScratch,
+    RedisTokenCarrier, TokenTextError,
+};
+use crate::decide::rules::verdict::{RequestClaims, Verdict};
+use crate::decide::rules::{BY_LOCK, ClientIdentity, MissingTokenPolicy, TokenScope};
+use crate::gate::upstream::PrimaryTracker;
+use crate::gate::{ExplainOutput, ExplainQuery, VerdictUnit};
 
 /// Explains the command that is asked about.
-pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Result<String, String> {
+pub fn explain(
+    listener: &ListenerConfig,
+    settings: &RedisSettings,
+    asked: &ExplainQuery,
+) -> Result<String, String> {
     let labels = asked
         .labels()
         .ok_or("a command has no header fields; its token is given by --token")?;
@@ -27,21 +34,24 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
     }
     let words: Vec<&[u8]> = asked.words.iter().map(|word| word.as_bytes()).collect();
     let rules = &settings.rules;
-    let mut identity = Identity::default();
+    let mut identity = ConnectionTokens::default();
     if let Some(token) = asked.token.as_deref().or(labels.tokens.as_ref().map(|_| BY_LOCK)) {
-        let change = rules.read_labelled(Carrier::Fence, token.as_bytes(), labels);
+        let change = rules.read_labelled(RedisTokenCarrier::Fence, token.as_bytes(), labels);
         let change = change.map_err(|unread| match unread {
-            Unread::Token => format!("{token:?} is not a token that a rule of this listener reads"),
-            Unread::Locks(why) => why.to_owned(),
+            TokenTextError::Token => format!("{token:?} is not a token that a rule of this listener reads"),
+            TokenTextError::Locks(why) => why.to_owned(),
         })?;
         // The first place in a transaction counts under both scopes.
-        let presented = rules.present(&mut identity, &change, Place::First);
-        presented.map_err(|misplaced| misplaced.words().1)?;
-    } else if labels.name_a_lock() {
+        let presented = rules.present(&mut identity, &change, FencePosition::First);
+        presented.map_err(|misplaced| misplaced.reason_and_hint().1)?;
+    } else if labels.names_a_lock() {
         return Err("a lock's name comes with a token; give --token too".into());
     }
-    let mut lines = Lines::about(listener);
-    if !lines.add_client(settings.credentials().and_then(Credentials::clients), asked.from) {
+    let mut lines = ExplainOutput::about(listener);
+    if !lines.add_client(
+        settings.credentials().and_then(UpstreamCredentials::clients),
+        asked.from,
+    ) {
         return Ok(lines.0);
     }
     let is_refused = settings.credentials().is_some() && touches_secrets(&words, true);
@@ -56,11 +66,11 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
         lines.add("decision", decision);
         return Ok(lines.0);
     }
-    let (table, keys) = ask(listener, settings, &words)?;
+    let (table, keys) = query_server(listener, settings, &words)?;
     let command = table.find(words[0], words.get(1).copied());
     let written = String::from_utf8_lossy(words[0]).to_ascii_lowercase();
     let name = command.map_or(&*written, |command| &command.name);
-    let Kind { write, undeclared } = Kind::of(command, &keys, rules);
+    let CommandEffect { write, undeclared } = CommandEffect::of(command, &keys, rules);
     let kind = match (write, command) {
         (true, Some(_)) => "a write",
         (false, _) => "no write",
@@ -77,24 +87,24 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
             }
         }
     }
-    let act = Act {
+    let act = RedisRuleInput {
         name,
         write,
         undeclared,
         identity: &identity,
-        from: Sender::at(asked.from),
+        from: ClientIdentity::at(asked.from),
     };
     for key in keys.of(&words, write) {
         if let Some(captures) = rules.show_captures(&act, key) {
             lines.add("captures", &captures);
         }
     }
-    let mut notes = Notes::default();
-    rules.extract(&act, keys.of(&words, write), &mut notes);
-    if keys == Keys::Withheld {
-        rules.miss_keys(&act, &mut notes);
+    let mut scratch = RedisScratch::default();
+    rules.extract(&act, keys.of(&words, write), &mut scratch);
+    if keys == CommandKeys::Withheld {
+        rules.refuse_unknown_keys(&act, &mut scratch);
     }
-    for claim in notes.claims.all() {
+    for claim in scratch.claims.all() {
         let rule = &rules.rules[claim.rule];
         let token = match claim.token {
             Some(token) => format!("token {}", claim.format.show(token)),
@@ -105,22 +115,22 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
             &format!("{} by rule {}, {token}", claim.resource, rule.name),
         );
     }
-    let mut takers = notes
+    let mut takers = scratch
         .claims
         .all()
         .map(|claim| claim.rule)
-        .chain(notes.claims.rule());
-    if takers.any(|rule| rules.former.scope(&rules.rules[rule]) == Scope::Transaction) {
+        .chain(scratch.claims.rule());
+    if takers.any(|rule| rules.former.scope(&rules.rules[rule]) == TokenScope::Transaction) {
         let scope = "transaction: a token counts only as FENCE at the start of this command's MULTI, and is compared again at EXEC";
         lines.add("scope", scope);
     }
-    lines.add("decision", &decision(settings, &notes.claims));
+    lines.add("decision", &decision(settings, &scratch.claims));
     Ok(lines.0)
 }
 
 /// What the gate does with a command that presents a token, if `scope: transaction` changes that.
 fn of_scope(rules: &RedisRules, words: &[&[u8]]) -> Option<&'static str> {
-    if !rules.has_scope(Scope::Transaction) {
+    if !rules.has_scope(TokenScope::Transaction) {
         return None;
     }
     let command = ConnectionCommand::read(words)?;
@@ -142,21 +152,25 @@ fn of_scope(rules: &RedisRules, words: &[&[u8]]) -> Option<&'static str> {
 }
 
 /// Asks the server for its command table, and for the keys of the command if the table can't tell them.
-fn ask(listener: &Listener, settings: &Settings, words: &[&[u8]]) -> Result<(Arc<Table>, Keys), String> {
+fn query_server(
+    listener: &ListenerConfig,
+    settings: &RedisSettings,
+    words: &[&[u8]],
+) -> Result<(Arc<CommandTable>, CommandKeys), String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(|error| format!("the async runtime can't be started: {error}"))?;
     let answered = runtime.block_on(async {
         let search = |guide| Some(super::follow::search(guide, settings));
-        let following = Following::start(&Arc::new(listener.clone()), None, None, search);
+        let following = PrimaryTracker::start(&Arc::new(listener.clone()), None, None, search);
         following.primary().await.map_err(std::io::Error::other)?;
         let control = interactive_control(listener, Some(following.route()), settings);
         let table = control.table().await?;
         let command = table.find(words[0], words.get(1).copied());
         let keys = match command.map(|command| command.touched(words, words.len())) {
-            Some(Touched::Keys(places)) => Keys::At(places),
-            Some(Touched::Unclear | Touched::Later) | None => ask_for_keys(&control, words).await?,
+            Some(KeyLookup::Keys(places)) => CommandKeys::At(places),
+            Some(KeyLookup::Unclear | KeyLookup::Later) | None => query_keys(&control, words).await?,
         };
         Ok((table, keys))
     });
@@ -168,7 +182,7 @@ fn ask(listener: &Listener, settings: &Settings, words: &[&[u8]]) -> Result<(Arc
     })
 }
 
-fn decision(settings: &Settings, claims: &Claims) -> String {
+fn decision(settings: &RedisSettings, claims: &RequestClaims) -> String {
     let rules = &settings.rules.rules;
     let observed = claims.observers().filter_map(|observer| {
         let reason = observer.objection?.reason().as_str();
@@ -178,7 +192,7 @@ fn decision(settings: &Settings, claims: &Claims) -> String {
     });
     let without_token = claims.enforced().filter(|claim| claim.token.is_none());
     let mut decision = match claims.verdict() {
-        Verdict::Pass if claims.has_foreign_read() => Unit::Read.foreign().into(),
+        Verdict::Pass if claims.has_foreign_read() => VerdictUnit::Read.foreign_read_text().into(),
         Verdict::Pass if let Some(rule) = claims.rule().filter(|_| claims.is_exempt()) => {
             format!(
                 "passes without a fence: rule {} has action: pass",
@@ -195,10 +209,13 @@ fn decision(settings: &Settings, claims: &Claims) -> String {
             let (reason, detail) = (objection.reason().as_str(), claims.detail(objection));
             format!("refused{} ({reason}): {detail}", rule.unwrap_or_default())
         }
-        Verdict::Compare => match without_token.map(|claim| claim.missing).reduce(Missing::stricter) {
+        Verdict::Compare => match without_token
+            .map(|claim| claim.missing)
+            .reduce(MissingTokenPolicy::stricter)
+        {
             None => "compared with the highest token seen: a lower one is refused, a higher one raises it",
-            Some(Missing::Pass) => "passes without a token, and counts as older than every token",
-            Some(Missing::PassUntilFenced | Missing::Deny) => {
+            Some(MissingTokenPolicy::Pass) => "passes without a token, and counts as older than every token",
+            Some(MissingTokenPolicy::PassUntilFenced | MissingTokenPolicy::Deny) => {
                 "passes without a token until its resource has seen one"
             }
         }

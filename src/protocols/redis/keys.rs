@@ -2,30 +2,30 @@
 
 use smallvec::SmallVec;
 
-use super::control::{Control, ControlError};
+use super::control::{ControlConnection, ControlError};
 use super::tables;
-use crate::decide::rules::redis::{Access, Command, Key, Touched};
-use crate::wire::resp::Value;
+use crate::decide::rules::redis::{CommandKey, CommandSpec, KeyAccess, KeyLookup};
+use crate::wire::resp::RespValue;
 
 /// The keys of a command, and whether it may change each.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Keys {
+pub enum CommandKeys {
     /// The keys are the words at these places.
-    At(SmallVec<[(usize, Access); 4]>),
+    At(SmallVec<[(usize, KeyAccess); 4]>),
     /// The server has told the keys.
-    Told(Vec<(Vec<u8>, bool)>),
+    Named(Vec<(Vec<u8>, bool)>),
     /// The server knows of no keys, but the command could touch any.
     Unknown,
     /// The command may name keys, and the server doesn't say which.
     Withheld,
 }
 
-impl Keys {
+impl CommandKeys {
     /// The keys of a whole command, if its entry in the table tells them.
-    pub fn told_by(entry: &Command, words: &[&[u8]]) -> Option<Keys> {
+    pub fn from_table(entry: &CommandSpec, words: &[&[u8]]) -> Option<CommandKeys> {
         match entry.touched(words, words.len()) {
-            Touched::Keys(places) => Some(Keys::At(places)),
-            Touched::Unclear | Touched::Later => None,
+            KeyLookup::Keys(places) => Some(CommandKeys::At(places)),
+            KeyLookup::Unclear | KeyLookup::Later => None,
         }
     }
 
@@ -33,30 +33,34 @@ impl Keys {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         match self {
-            Keys::At(places) => places.is_empty(),
-            Keys::Told(keys) => keys.is_empty(),
-            Keys::Unknown | Keys::Withheld => true,
+            CommandKeys::At(places) => places.is_empty(),
+            CommandKeys::Named(keys) => keys.is_empty(),
+            CommandKeys::Unknown | CommandKeys::Withheld => true,
         }
     }
 
     /// Whether the command could touch any key.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
-        matches!(self, Keys::Unknown | Keys::Withheld)
+        matches!(self, CommandKeys::Unknown | CommandKeys::Withheld)
     }
 
     /// Each key of a command with these words. A command that is not a write changes none.
-    pub fn of<'w>(&'w self, words: &'w [&'w [u8]], write: bool) -> impl Iterator<Item = Key<'w>> + Clone {
-        let (places, told): (&[_], &[_]) = match self {
-            Keys::At(places) => (places, &[]),
-            Keys::Told(keys) => (&[], keys),
-            Keys::Unknown | Keys::Withheld => (&[], &[]),
+    pub fn of<'w>(
+        &'w self,
+        words: &'w [&'w [u8]],
+        write: bool,
+    ) -> impl Iterator<Item = CommandKey<'w>> + Clone {
+        let (places, named): (&[_], &[_]) = match self {
+            CommandKeys::At(places) => (places, &[]),
+            CommandKeys::Named(keys) => (&[], keys),
+            CommandKeys::Unknown | CommandKeys::Withheld => (&[], &[]),
         };
         let places = places
             .iter()
-            .map(|(at, access)| (words[*at], *access == Access::Write));
-        let told = told.iter().map(|(name, changes)| (&name[..], *changes));
-        places.chain(told).map(move |(name, changes)| Key {
+            .map(|(at, access)| (words[*at], *access == KeyAccess::Write));
+        let named = named.iter().map(|(name, changes)| (&name[..], *changes));
+        places.chain(named).map(move |(name, changes)| CommandKey {
             name,
             write: write && changes,
         })
@@ -67,67 +71,67 @@ impl Keys {
 ///
 /// # Errors
 /// [`ControlError`].
-pub async fn ask_for_keys(control: &Control, words: &[&[u8]]) -> Result<Keys, ControlError> {
+pub async fn query_keys(control: &ControlConnection, words: &[&[u8]]) -> Result<CommandKeys, ControlError> {
     // The table has a renamed command only under its first name. This question finds it by its new one.
     let info = control.exchange(&[b"COMMAND", b"INFO", words[0]]).await?;
-    if !matches!(info, Value::List(_)) {
-        return Ok(Keys::Withheld);
+    if !matches!(info, RespValue::List(_)) {
+        return Ok(CommandKeys::Withheld);
     }
     let entry = tables::read_one(&info);
     let Some(command) = entry
         .as_ref()
-        .and_then(|entry| entry.called(words.get(1).copied()))
+        .and_then(|entry| entry.resolve(words.get(1).copied()))
     else {
-        return Ok(Keys::Unknown);
+        return Ok(CommandKeys::Unknown);
     };
     match command.touched(words, words.len()) {
-        Touched::Keys(places) => Ok(Keys::At(places)),
+        KeyLookup::Keys(places) => Ok(CommandKeys::At(places)),
         // A name alone has no keys, and Redis 7.0 refuses `COMMAND GETKEYS` for it.
-        _ if words.len() == 1 => Ok(Keys::Unknown),
+        _ if words.len() == 1 => Ok(CommandKeys::Unknown),
         _ if command.flags.movable || !command.specs.is_empty() => {
-            ask_for_movable_keys(control, command, words).await
+            query_movable_keys(control, command, words).await
         }
         // The server would only use the same range, which the gate can't follow.
-        _ if command.range.0 != 0 => Ok(Keys::Withheld),
+        _ if command.range.0 != 0 => Ok(CommandKeys::Withheld),
         // The server knows of no keys, and the question would show the command's words in its logs.
-        _ => Ok(Keys::Unknown),
+        _ => Ok(CommandKeys::Unknown),
     }
 }
 
-async fn ask_for_movable_keys(
-    control: &Control,
-    command: &Command,
+async fn query_movable_keys(
+    control: &ControlConnection,
+    command: &CommandSpec,
     words: &[&[u8]],
-) -> Result<Keys, ControlError> {
+) -> Result<CommandKeys, ControlError> {
     // Servers before version 7 have neither key specifications nor the first question.
-    let questions: [&[u8]; 2] = [b"GETKEYSANDFLAGS", b"GETKEYS"];
-    for question in questions.into_iter().skip(usize::from(command.specs.is_empty())) {
-        let answer = control
-            .exchange(&[&[&b"COMMAND"[..], question], words].concat())
+    let queries: [&[u8]; 2] = [b"GETKEYSANDFLAGS", b"GETKEYS"];
+    for query in queries.into_iter().skip(usize::from(command.specs.is_empty())) {
+        let reply = control
+            .exchange(&[&[&b"COMMAND"[..], query], words].concat())
             .await?;
-        if let Some(mut keys) = read_keys(&answer) {
+        if let Some(mut keys) = read_keys(&reply) {
             if command.understates(keys.iter().map(|(_, changes)| *changes)) {
                 keys.iter_mut().for_each(|(_, changes)| *changes = true);
             }
-            return Ok(Keys::Told(keys));
+            return Ok(CommandKeys::Named(keys));
         }
         // The server would refuse the call: it has too few words, or fits no description. The client gets that error.
-        let says = |start: &[u8]| matches!(&answer, Value::Error(text) if text.starts_with(start));
+        let says = |start: &[u8]| matches!(&reply, RespValue::Error(text) if text.starts_with(start));
         if says(b"ERR Invalid number of arguments") || command.is_described_fully() && says(b"ERR Invalid ") {
-            return Ok(Keys::Unknown);
+            return Ok(CommandKeys::Unknown);
         }
     }
-    Ok(Keys::Withheld)
+    Ok(CommandKeys::Withheld)
 }
 
 /// Each key, and whether the command may change it: always, unless it has flags which say that it is only read.
-fn read_keys(answer: &Value) -> Option<Vec<(Vec<u8>, bool)>> {
-    let key = |entry: &Value| match entry.list() {
+fn read_keys(reply: &RespValue) -> Option<Vec<(Vec<u8>, bool)>> {
+    let key = |entry: &RespValue| match entry.list() {
         [name, flags, ..] => {
             let reads = flags.list().iter().any(|flag| flag.text() == Some(b"RO"));
             Some((name.text()?.to_vec(), !reads))
         }
         _ => Some((entry.text()?.to_vec(), true)),
     };
-    matches!(answer, Value::List(_)).then(|| answer.list().iter().map(key).collect())?
+    matches!(reply, RespValue::List(_)).then(|| reply.list().iter().map(key).collect())?
 }

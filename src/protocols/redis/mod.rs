@@ -8,16 +8,16 @@
 mod classify;
 mod command;
 mod control;
-mod controls;
+mod control_cache;
 mod credentials;
 mod error_reply;
 mod explain;
 mod follow;
 mod keys;
-mod link;
 mod nodes;
+mod own_connection;
 mod proof;
-mod run;
+mod run_id;
 mod sentinel;
 mod session;
 mod settings;
@@ -33,64 +33,77 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 
-use self::control::Control;
-use self::controls::Controls;
-pub use self::credentials::User;
-use self::session::{Connection, Env, Shell};
-pub use self::settings::{RedisKeys, Settings};
-use crate::base::{ClientCert, Idle};
-use crate::config::{Configured, Credentials, Listener, Reader};
-use crate::decide::proof::{Case, Finding};
-use crate::decide::rules::Sender;
+use self::control::ControlConnection;
+use self::control_cache::ControlCache;
+pub use self::credentials::RedisUser;
+use self::session::{RedisSessionParts, RedisShell, SessionEnv};
+pub use self::settings::{RedisKeys, RedisSettings};
+use crate::base::{ClientCert, IdleFlag};
+use crate::config::{CheckedListener, ConfigReader, ListenerConfig, UpstreamCredentials};
+use crate::decide::proof::{OrphanedSession, ProbeFinding};
+use crate::decide::rules::ClientIdentity;
 use crate::decide::rules::redis::RedisRules;
-use crate::gate::upstream::{Amiss, Guide, OwnLogin, Pool, Route, Search};
-use crate::gate::{self, Asked, CurrentGate, Protocol};
-use crate::net::Watched;
+use crate::gate::upstream::{
+    OwnLoginStatus, PrimarySearch, SearchHandle, UpstreamPool, UpstreamProbeError, UpstreamRoute,
+};
+use crate::gate::{self, CurrentGate, ExplainQuery, Protocol};
+use crate::net::WatchedFiles;
+#[doc(hidden)]
+pub use crate::released::names::protocols::redis::*;
 
 /// RESP, the protocol of Redis.
 #[derive(Debug)]
 pub struct Redis;
 
-type Gate = gate::Gate<Redis>;
+type RedisGate = gate::Gate<Redis>;
 
 impl Protocol for Redis {
     const WORD: &'static str = "redis";
     const ABOUT: &'static str = "Clients speak RESP, the protocol of Redis.";
     const FAILS_OVER: bool = true;
     type Keys = RedisKeys;
-    type Settings = Settings;
+    type Settings = RedisSettings;
     type Rules = RedisRules;
-    type Core = Core;
+    type Core = RedisCore;
 
-    fn check(reader: &mut Reader, keys: RedisKeys) -> Option<Configured<Settings>> {
+    fn check(reader: &mut ConfigReader, keys: RedisKeys) -> Option<CheckedListener<RedisSettings>> {
         settings::check(reader, keys)
     }
 
-    fn rules(settings: &Settings) -> &Arc<RedisRules> {
+    fn rules(settings: &RedisSettings) -> &Arc<RedisRules> {
         &settings.rules
     }
 
-    fn max_waiting(settings: &Settings) -> usize {
+    fn max_waiting(settings: &RedisSettings) -> usize {
         settings.keys.limits.max_waiting
     }
 
-    fn credentials(settings: &Settings) -> Option<Arc<dyn Watched>> {
-        settings.credentials().map(Credentials::watched)
+    fn credentials(settings: &RedisSettings) -> Option<Arc<dyn WatchedFiles>> {
+        settings.credentials().map(UpstreamCredentials::watched)
     }
 
-    fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Result<String, String> {
+    fn explain(
+        listener: &ListenerConfig,
+        settings: &RedisSettings,
+        asked: &ExplainQuery,
+    ) -> Result<String, String> {
         explain::explain(listener, settings, asked)
     }
 
-    fn core(gate: &Gate) -> Core {
-        Core {
+    fn core(gate: &RedisGate) -> RedisCore {
+        RedisCore {
             pool: gate.pool(),
             spare: gate.pool().into_spare(),
-            controls: Controls::default(),
+            controls: ControlCache::default(),
         }
     }
 
-    async fn serve(current_gate: CurrentGate<Self>, socket: TcpStream, address: SocketAddr, idle: Arc<Idle>) {
+    async fn serve(
+        current_gate: CurrentGate<Self>,
+        socket: TcpStream,
+        address: SocketAddr,
+        idle: Arc<IdleFlag>,
+    ) {
         let serving = current_gate.get();
         let gate = &serving.gate;
         // A client may be silent for hours. This finds out that it has disappeared without closing its
@@ -99,14 +112,14 @@ impl Protocol for Redis {
         let Some(stream) = gate.accept(socket, address, HANDSHAKE_MAX, &idle).await else {
             return;
         };
-        let peer = Peer {
+        let peer = RedisPeer {
             ip: address.ip().to_canonical(),
             cert: stream.peer_names(),
         };
         // The connection keeps this keeper. It ends with its first refusal after the keeper has lost
         // ownership.
         let keeper = gate.current_keeper.get();
-        let mut connection = Connection::new(stream);
+        let mut connection = RedisSessionParts::new(stream);
         let mut closing = pin!(gate.phase.closing());
         loop {
             let serving = current_gate.get();
@@ -114,10 +127,10 @@ impl Protocol for Redis {
             let mut replacing = pin!(serving.replacing());
             let _not_yet = poll_fn(|cx| Poll::Ready(replacing.as_mut().poll(cx))).await;
             if serving.gate.listener.behaviour.disconnects_in_outages {
-                // The same for a stop: see `Shell::rest`.
+                // The same for a stop: see `RedisShell::rest`.
                 let _not_yet = poll_fn(|cx| Poll::Ready(closing.as_mut().poll(cx))).await;
             }
-            let env = Env {
+            let env = SessionEnv {
                 current_gate: &current_gate,
                 serving: &serving,
                 gate: &serving.gate,
@@ -125,14 +138,14 @@ impl Protocol for Redis {
                 peer: &peer,
                 idle: &idle,
             };
-            let mut session = Shell::new(env, connection);
+            let mut session = RedisShell::new(env, connection);
             let keeps_server = serving
                 .gate
                 .listener
                 .upstream
                 .takes_sessions_of(&gate.listener.upstream);
             if !serving.gate.settings.keeps_login_of(&gate.settings)
-                || !serving.gate.takes_session_of(gate, peer.ip)
+                || !serving.gate.accepts_session_of(gate, peer.ip)
                 || serving.gate.listener.access.checks_logins() && !keeps_server
             {
                 session.end();
@@ -147,63 +160,63 @@ impl Protocol for Redis {
     /// If the listener has another server now, the old configuration stays, because a connection stays with its
     /// server. But a connection with the gate's credentials must not outlive the configuration that allowed them,
     /// and none may stay out of the reach of `clients`.
-    fn follows(gate: &Gate, new: &Gate) -> bool {
+    fn follows(gate: &RedisGate, new: &RedisGate) -> bool {
         gate.settings.credentials().is_some()
             || new.listener.access.checks_logins()
             || new.listener.upstream.takes_sessions_of(&gate.listener.upstream)
     }
 
-    async fn probe(gate: &Gate) -> Result<(), Amiss> {
+    async fn probe(gate: &RedisGate) -> Result<(), UpstreamProbeError> {
         gate.primary().await?;
         let control = interactive_control(&gate.listener, gate.route(), &gate.settings);
         let table = control.table().await;
         control.close();
         match table {
             Ok(_) => Ok(()),
-            Err(error) => Err(error.into_amiss(gate.listener.upstream.tls.is_some())),
+            Err(error) => Err(error.into_probe_error(gate.listener.upstream.tls.is_some())),
         }
     }
 
-    async fn try_login(gate: &Gate) -> OwnLogin {
+    async fn try_login(gate: &RedisGate) -> OwnLoginStatus {
         proof::try_login(gate).await
     }
 
-    fn search(guide: Guide, settings: &Settings) -> Option<Search> {
+    fn search(guide: SearchHandle, settings: &RedisSettings) -> Option<PrimarySearch> {
         Some(follow::search(guide, settings))
     }
 
-    fn records_sessions(settings: &Settings) -> bool {
+    fn records_sessions(settings: &RedisSettings) -> bool {
         settings.keys.upstream.proof
     }
 
-    fn proves_alone(settings: &Settings) -> bool {
+    fn proves_alone(settings: &RedisSettings) -> bool {
         settings.keys.upstream.proof
     }
 
-    async fn prove(gate: &Gate, cases: &[Arc<Case>]) -> Vec<Finding> {
+    async fn prove(gate: &RedisGate, orphans: &[Arc<OrphanedSession>]) -> Vec<ProbeFinding> {
         // A session that was recorded under another URL is looked for at the primary.
-        if cases
+        if orphans
             .iter()
-            .any(|case| proof::is_of_other_url(&gate.listener.upstream, case))
+            .any(|orphan| proof::is_of_other_url(&gate.listener.upstream, orphan))
         {
             let _unknown = gate.primary().await;
         }
-        proof::prove(&gate.listener, gate.route(), &gate.settings, cases).await
+        proof::prove(&gate.listener, gate.route(), &gate.settings, orphans).await
     }
 
     /// The control connection stays open while the listener has a session, because a full server would refuse a new one.
-    fn sweep(core: &Core) {
+    fn sweep(core: &RedisCore) {
         if core.pool.is_unused() {
             core.controls.sweep();
         }
     }
 
-    fn end(core: &Core) {
+    fn end(core: &RedisCore) {
         core.controls.close();
     }
 }
 
-impl Gate {
+impl RedisGate {
     fn rule_name(&self, rule: usize) -> &str {
         &self.settings.rules.rules[rule].name
     }
@@ -211,36 +224,40 @@ impl Gate {
 
 /// A control connection for commands such as `fencegate explain`. A person waits for the answer, so it gives
 /// up earlier.
-fn interactive_control(listener: &Listener, route: Option<&Arc<Route>>, settings: &Settings) -> Control {
-    let patience = settings.keys.upstream.response_timeout.min(ANSWER_MAX);
-    Control::new(listener, route, settings, patience)
+fn interactive_control(
+    listener: &ListenerConfig,
+    route: Option<&Arc<UpstreamRoute>>,
+    settings: &RedisSettings,
+) -> ControlConnection {
+    let timeout = settings.keys.upstream.response_timeout.min(REPLY_MAX);
+    ControlConnection::new(listener, route, settings, timeout)
 }
 
 /// The longest time that a person has to wait for the server's answer.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const REPLY_MAX: Duration = Duration::from_secs(5);
 
 /// How long a client's TLS handshake may take.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
 /// What one core keeps for one gate.
 #[derive(Debug)]
-pub struct Core {
-    pool: Pool,
+pub struct RedisCore {
+    pool: UpstreamPool,
     /// See `session/shell/spare.rs`.
-    spare: Pool,
-    controls: Controls,
+    spare: UpstreamPool,
+    controls: ControlCache,
 }
 
 /// The client, as the rules see it.
 #[derive(Clone, Debug)]
-struct Peer {
+struct RedisPeer {
     ip: IpAddr,
     cert: Option<ClientCert>,
 }
 
-impl Peer {
-    fn sender(&self) -> Sender<'_> {
-        Sender {
+impl RedisPeer {
+    fn sender(&self) -> ClientIdentity<'_> {
+        ClientIdentity {
             ip: self.ip,
             cert: self.cert.as_ref(),
         }

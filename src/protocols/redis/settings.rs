@@ -3,43 +3,44 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::credentials::{CredentialKeys, User};
+use super::credentials::{RedisCredentialKeys, RedisUser};
 use super::warnings::{may_have_keys, warning_about_name, warning_about_passing, warning_in_rule};
-use crate::base::url::Host;
+use crate::base::url::UrlHost;
 use crate::config::{
-    ActionOrPass, Choice, Configured, Count, Cover, Credentials, File, Flag, Form, FormatKeys, Lint, Linted,
-    List, ListenerKeys, Optional, Placed, Positive, ReadRule, Reader, RedisUrl, RuleList, SentinelKeys,
-    TermKeys, Text, TokenExpression, True, UnmatchedKeys, UpstreamKeys, build_rules, fences_of, settle_after,
-    warn_of_hidden, warn_of_shadows, warning_about_resource,
+    ActionOrPass, CheckedListener, Choice, CommonRuleKeys, ConfigReader, Count, File, Flag, FormatKeys, Lint,
+    Linted, List, ListOfRules, ListenerKeys, Optional, ParsedRule, PlacedValue, Positive, ProofCoverage,
+    RedisUrl, ScalarForm, SentinelKeys, Text, TokenExpression, True, UnmatchedKeys, UpstreamCredentials,
+    UpstreamKeys, build_rules, fences_of, settle_after, warn_of_hidden_rules, warn_of_shadows,
+    warning_about_resource,
 };
 use crate::decide::rules::redis::{KeyPattern, KeyTemplate, RedisFence, RedisRule, RedisRules};
-use crate::decide::rules::{Action, Former, Reads, RuleTerms, Scope};
+use crate::decide::rules::{FormerRules, ReadPolicy, RuleAction, RuleTerms, TokenScope};
 use crate::{scalars, section};
 
 /// The checked keys of a listener for Redis.
 #[derive(Debug)]
-pub struct Settings {
+pub struct RedisSettings {
     /// The keys, as they are read.
     pub keys: RedisKeys,
     /// The user of the gate's own connection, on which it asks the server about commands.
-    pub control_user: Option<User>,
+    pub control_user: Option<RedisUser>,
     /// The rules, and what happens to commands that no rule matches.
     pub rules: Arc<RedisRules>,
 }
 
-impl Settings {
+impl RedisSettings {
     /// The credentials with which the gate logs in for its clients.
-    pub(super) fn credentials(&self) -> Option<&Credentials<User>> {
+    pub(super) fn credentials(&self) -> Option<&UpstreamCredentials<RedisUser>> {
         self.keys.upstream.credentials.as_ref()
     }
 
-    pub(super) fn cover(&self) -> Cover {
-        Cover::new(self.keys.upstream.proof_covers.as_deref().unwrap_or_default())
+    pub(super) fn cover(&self) -> ProofCoverage {
+        ProofCoverage::new(self.keys.upstream.proof_covers.as_deref().unwrap_or_default())
     }
 
     /// Whether a connection that was opened under `earlier` has the user and the server that it would get now.
-    pub(super) fn keeps_login_of(&self, earlier: &Settings) -> bool {
-        let login = |settings: &Settings| {
+    pub(super) fn keeps_login_of(&self, earlier: &RedisSettings) -> bool {
+        let login = |settings: &RedisSettings| {
             let user = settings.credentials()?.current();
             Some((user.username.clone(), settings.keys.upstream.url.clone()))
         };
@@ -54,15 +55,15 @@ section! {
         /// The address at which clients reach this listener, as HOST or HOST:PORT. Clients of a cluster get it in
         /// place of the server's address. If left out, the address in bind; if that stands for all addresses, the
         /// one that the client has connected to.
-        advertise: Optional<Advertised> => "gate.example.com:7001",
+        advertise: Optional<AdvertisedAddress> => "gate.example.com:7001",
         /// The server.
         upstream: RedisUpstreamKeys,
         /// Limits for clients.
-        limits: Limits = "{}",
+        limits: RedisLimits = "{}",
         /// What happens to keys that no rule matches, and to commands that write without naming a key.
         unmatched: UnmatchedKeys = "{}",
         /// The rules, in order. The first rule that takes a key counts for it.
-        rules: Optional<RuleList<RuleKeys>> => "[{ name: orders, match: { keys: \"orders:{id}*\" }, resource: \"orders/{id}\", token: { connection: true } }]",
+        rules: Optional<ListOfRules<RedisRuleKeys>> => "[{ name: orders, match: { keys: \"orders:{id}*\" }, resource: \"orders/{id}\", token: { connection: true } }]",
     }
 }
 
@@ -84,7 +85,7 @@ section! {
         password_file: Optional<File> => "/run/secrets/redis",
         /// With this key, fencegate logs in to the store itself, and drops the credentials that clients
         /// send. fencegate reads the files again when they change.
-        credentials: Optional<CredentialKeys> => "{ username: gate, password_file: /run/secrets/redis }",
+        credentials: Optional<RedisCredentialKeys> => "{ username: gate, password_file: /run/secrets/redis }",
         /// Whether the gate records its connections to the server, and ends them there after a lost answer or a
         /// crash. A new holder then waits for the server's confirmation. With false it waits for settle_after.
         proof: Flag = "true",
@@ -98,7 +99,7 @@ section! {
 
 section! {
     /// Limits for clients.
-    pub struct Limits = "limits" {
+    pub struct RedisLimits = "limits" {
         /// How long a client may be silent. If left out, for ever.
         idle_timeout: Optional<Positive> => "1h",
         /// How many commands may wait at once for older writes.
@@ -111,21 +112,21 @@ section! {
 
 section! {
     /// One rule.
-    pub struct RuleKeys = "a rule" => ReadRule<RuleKeys, RedisFence> {
-        ..terms: TermKeys,
+    pub struct RedisRuleKeys = "a rule" => ParsedRule<RedisRuleKeys, RedisFence> {
+        ..terms: CommonRuleKeys,
         /// The keys and commands that the rule takes. {} takes all, also writes without a key, such as FLUSHDB.
-        r#match: MatchKeys,
+        r#match: RedisMatchKeys,
         /// The name of the resource. {name} stands for a part of the key.
         resource: Optional<Text> => "orders/{id}",
         /// Where the token comes from.
-        token: Optional<TokenKeys>,
+        token: Optional<RedisTokenKeys>,
         /// Several resources, each with its token, in place of resource and token.
-        fences: Optional<List<FenceKeys>>,
+        fences: Optional<List<RedisFenceKeys>>,
         /// How long a token counts. session: for its connection. transaction: each transaction presents its own
         /// token, so the connections can come from a pool.
-        scope: Choice<Scope> = "session",
+        scope: Choice<TokenScope> = "session",
         /// ignore lets reads pass as if their connection had no token.
-        reads: Choice<Reads> = "raise",
+        reads: Choice<ReadPolicy> = "raise",
         /// Whether the resource's name is put into lower case, so that captures which differ only in letter case
         /// give the same resource. The fixed text of a pattern must still match exactly.
         fold_case: Flag = "false",
@@ -137,7 +138,7 @@ section! {
 
 section! {
     /// Which keys and commands a rule takes.
-    pub struct MatchKeys = "match" => MatchKeys {
+    pub struct RedisMatchKeys = "match" => RedisMatchKeys {
         /// The keys. {name} stands for everything up to the fixed text after it, or else up to the next colon.
         /// A * at the end stands for the rest. {{ and }} are the braces of a hash tag.
         keys: Optional<Linted<KeyName>> => "orders:{id}*",
@@ -152,17 +153,17 @@ section! {
 
 section! {
     /// A resource and its token.
-    pub struct FenceKeys = "a fence" {
+    pub struct RedisFenceKeys = "a fence" {
         /// The name of the resource. {name} stands for a part of the key.
         resource: Text => "orders/{id}",
         /// Where the token comes from.
-        token: TokenKeys,
+        token: RedisTokenKeys,
     }
 }
 
 section! {
     /// Where a token comes from.
-    pub struct TokenKeys = "token" => TokenKeys {
+    pub struct RedisTokenKeys = "token" => RedisTokenKeys {
         /// Must be true: the connection presents the token, by fencing-token=N in the client's name or by the
         /// command FENCE N.
         connection: True => "true",
@@ -175,11 +176,11 @@ section! {
 
 scalars! {
     /// Which keys a rule takes.
-    KeyName(KeyPattern): "a pattern as \"orders:{id}*\"", "patterns", Form::Text, KeyPattern::parse;
+    KeyName(KeyPattern): "a pattern as \"orders:{id}*\"", "patterns", ScalarForm::Text, KeyPattern::parse;
     /// The name of a command.
-    CommandName(Box<str>): "the name of a command", "names of commands", Form::Text, command;
+    CommandName(Box<str>): "the name of a command", "names of commands", ScalarForm::Text, command;
     /// A host, and perhaps a port.
-    Advertised((String, Option<u16>)): "HOST or HOST:PORT", "addresses", Form::Text, advertised;
+    AdvertisedAddress((String, Option<u16>)): "HOST or HOST:PORT", "addresses", ScalarForm::Text, advertised;
 }
 
 impl Lint for KeyName {
@@ -194,9 +195,9 @@ impl Lint for CommandName {
     }
 }
 
-impl MatchKeys {
+impl RedisMatchKeys {
     /// Warns of keys and commands that don't fit the rest of their rule.
-    fn warn(&self, reader: &mut Reader, action: Action, fences: &[FenceKeys]) {
+    fn warn(&self, reader: &mut ConfigReader, action: RuleAction, fences: &[RedisFenceKeys]) {
         for name in self.commands.iter().flatten() {
             reader.warn_at_value(
                 &self.places,
@@ -222,7 +223,7 @@ impl MatchKeys {
         }
     }
 
-    fn check(self, reader: &mut Reader) -> Option<MatchKeys> {
+    fn check(self, reader: &mut ConfigReader) -> Option<RedisMatchKeys> {
         let places = &self.places;
         if self.keys.is_none()
             && self.commands.is_none()
@@ -243,15 +244,15 @@ impl MatchKeys {
     }
 }
 
-impl TokenKeys {
-    fn check(self, reader: &mut Reader) -> Option<TokenKeys> {
+impl RedisTokenKeys {
+    fn check(self, reader: &mut ConfigReader) -> Option<RedisTokenKeys> {
         self.form.check_step(reader);
         Some(self)
     }
 }
 
-impl FenceKeys {
-    fn build(self, reader: &mut Reader, keys: Option<&KeyPattern>) -> Option<Placed<RedisFence>> {
+impl RedisFenceKeys {
+    fn build(self, reader: &mut ConfigReader, keys: Option<&KeyPattern>) -> Option<PlacedValue<RedisFence>> {
         let resource = KeyTemplate::parse(&self.resource, keys);
         let value = RedisFence {
             resource: reader.made(&self.places, "resource", resource)?,
@@ -261,14 +262,14 @@ impl FenceKeys {
             slot: 0,
         };
         let at = self.places.value("resource");
-        Some(Placed { at, value })
+        Some(PlacedValue { at, value })
     }
 }
 
-impl RuleKeys {
-    fn check(mut self, reader: &mut Reader) -> Option<ReadRule<RuleKeys, RedisFence>> {
+impl RedisRuleKeys {
+    fn check(mut self, reader: &mut ConfigReader) -> Option<ParsedRule<RedisRuleKeys, RedisFence>> {
         let single = (self.resource.take(), self.token.take());
-        let one = |places, resource, token| FenceKeys {
+        let one = |places, resource, token| RedisFenceKeys {
             places,
             resource,
             token,
@@ -285,14 +286,14 @@ impl RuleKeys {
         };
         self.r#match.warn(reader, self.action, &fences);
         for token in fences.iter().map(|fence| &fence.token) {
-            let is_unused = self.scope == Scope::Transaction && token.pattern.is_some();
+            let is_unused = self.scope == TokenScope::Transaction && token.pattern.is_some();
             let warning =
                 "it finds tokens in names, and under scope: transaction only FENCE counts; leave it out";
             reader.warn_at_value(&token.places, "pattern", is_unused.then(|| warning.into()));
         }
         let keys = self.r#match.keys.as_ref();
         let fences = fences.into_iter().filter_map(|fence| fence.build(reader, keys));
-        Some(ReadRule {
+        Some(ParsedRule {
             fences: fences.collect(),
             terms: self.terms.clone(),
             keys: self,
@@ -316,7 +317,7 @@ impl RuleKeys {
 }
 
 /// Checks the keys of a listener. `None` means that a problem was reported.
-pub fn check(reader: &mut Reader, keys: RedisKeys) -> Option<Configured<Settings>> {
+pub fn check(reader: &mut ConfigReader, keys: RedisKeys) -> Option<CheckedListener<RedisSettings>> {
     let backend = &keys.upstream;
     let settle_after = settle_after(
         reader,
@@ -333,11 +334,11 @@ pub fn check(reader: &mut Reader, keys: RedisKeys) -> Option<Configured<Settings
         settle_after,
     )?;
     let read = keys.rules.as_deref().unwrap_or_default();
-    let (mut rules, fences) = build_rules(reader, &keys.listener, settle_after, read, RuleKeys::build);
+    let (mut rules, fences) = build_rules(reader, &keys.listener, settle_after, read, RedisRuleKeys::build);
     warn_of_shadows(reader, read, &rules, |rule, earlier| {
         rule.shadow(earlier.iter().copied())
     });
-    warn_of_hidden(reader, read, &rules, |first, later| {
+    warn_of_hidden_rules(reader, read, &rules, |first, later| {
         first.hidden_command(later, may_have_keys)
     });
     let unmatched = [("writes", keys.unmatched.writes), ("reads", keys.unmatched.reads)];
@@ -348,17 +349,17 @@ pub fn check(reader: &mut Reader, keys: RedisKeys) -> Option<Configured<Settings
             .iter_mut()
             .for_each(|rule| rule.terms.lends_credentials = true);
     }
-    Some(Configured {
+    Some(CheckedListener {
         listener,
         rules: rules.len(),
         fences,
-        settings: Settings {
+        settings: RedisSettings {
             control_user,
             rules: Arc::new(
                 RedisRules {
                     rules: rules.into(),
                     unmatched: keys.unmatched,
-                    former: Former::under(reader.guards())
+                    former: FormerRules::with_guards(reader.guards())
                         .observing(reader.added.only_observes)
                         .with_scopes(read.iter().map(|rule| rule.keys.scope)),
                 }
@@ -371,9 +372,9 @@ pub fn check(reader: &mut Reader, keys: RedisKeys) -> Option<Configured<Settings
 
 /// The outer `None` means that a problem was reported, the inner one that none are set.
 #[allow(clippy::option_option)]
-fn control_user(reader: &mut Reader, keys: &RedisUpstreamKeys) -> Option<Option<User>> {
+fn control_user(reader: &mut ConfigReader, keys: &RedisUpstreamKeys) -> Option<Option<RedisUser>> {
     match (&keys.username, &keys.password_file) {
-        (username, Some(path)) => Some(Some(User {
+        (username, Some(path)) => Some(Some(RedisUser {
             username: username.clone(),
             password: reader.own_password(&keys.places, path)?.current(),
         })),
@@ -394,7 +395,7 @@ fn advertised(text: &str) -> Result<(String, Option<u16>), String> {
                 && name.bytes().any(|byte| byte.is_ascii_alphabetic())
         }
     };
-    let host = Host::read(text).filter(|host| is_host(&host.name) && host.port != Some(0));
+    let host = UrlHost::read(text).filter(|host| is_host(&host.name) && host.port != Some(0));
     host.map(|host| (host.name, host.port)).ok_or_else(|| {
         "clients can't connect to this; write it as gate.example.com, 10.0.0.5:7001 or \"[fd00::5]:7001\""
             .into()

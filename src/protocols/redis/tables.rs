@@ -1,4 +1,4 @@
-//! Reads the server's reply to `COMMAND` as a [`Table`]. If the reply describes a command's keys in a way
+//! Reads the server's reply to `COMMAND` as a [`CommandTable`]. If the reply describes a command's keys in a way
 //! that the gate doesn't know, the keys count as unknown.
 
 #[cfg(test)]
@@ -6,12 +6,14 @@ pub mod tests;
 mod version_6;
 
 use super::command::{ConnectionCommand, may_block};
-use crate::decide::rules::redis::{Access, Begin, Command, Find, Flags, KeySpec, Table};
-use crate::wire::resp::Value;
+use crate::decide::rules::redis::{
+    BeginSearch, CommandFlags, CommandSpec, CommandTable, FindKeys, KeyAccess, KeySpec,
+};
+use crate::wire::resp::RespValue;
 
 /// `None` if this is not a reply to `COMMAND`.
-pub fn read(reply: &Value) -> Option<Table> {
-    let mut table = Table::default();
+pub fn read(reply: &RespValue) -> Option<CommandTable> {
+    let mut table = CommandTable::default();
     let lacks_subcommands = version_6::has_sent(reply);
     for entry in reply.list() {
         if let Some(mut command) = command(entry) {
@@ -28,24 +30,24 @@ pub fn read(reply: &Value) -> Option<Table> {
 }
 
 /// Reads the reply to `COMMAND INFO` for one name. `None` if the server has no such command.
-pub fn read_one(reply: &Value) -> Option<Command> {
+pub fn read_one(reply: &RespValue) -> Option<CommandSpec> {
     command(reply.list().first()?)
 }
 
 /// Name, arity, flags, first, last, step; from version 6 on: categories; from version 7 on: tips, key
 /// specifications, subcommands.
-fn command(entry: &Value) -> Option<Command> {
+fn command(entry: &RespValue) -> Option<CommandSpec> {
     let parts = entry.list();
     let name = String::from_utf8(parts.first()?.text()?.to_ascii_lowercase()).ok()?;
-    let at = |index: usize| parts.get(index).and_then(Value::integer);
-    let list = |index: usize| parts.get(index).map(Value::list).unwrap_or_default();
+    let at = |index: usize| parts.get(index).and_then(RespValue::integer);
+    let list = |index: usize| parts.get(index).map(RespValue::list).unwrap_or_default();
     let flags = flags(list(2), list(6));
-    let mut command = Command {
+    let mut command = CommandSpec {
         name: name.replace('|', " ").into(),
         flags,
         specs: list(8).iter().map(|value| spec(value, flags.movable)).collect(),
         range: (at(3)?, at(4)?, at(5)?),
-        ..Command::default()
+        ..CommandSpec::default()
     };
     for below in list(9) {
         if let Some(below) = self::command(below) {
@@ -56,14 +58,14 @@ fn command(entry: &Value) -> Option<Command> {
     Some(command)
 }
 
-fn flags(words: &[Value], categories: &[Value]) -> Flags {
+fn flags(words: &[RespValue], categories: &[RespValue]) -> CommandFlags {
     let has = |flag: &[u8]| {
         words
             .iter()
             .chain(categories)
             .any(|word| word.text() == Some(flag))
     };
-    Flags {
+    CommandFlags {
         write: has(b"write"),
         readonly: has(b"readonly"),
         // Version 6 has only the category.
@@ -72,20 +74,23 @@ fn flags(words: &[Value], categories: &[Value]) -> Flags {
     }
 }
 
-fn spec(value: &Value, movable: bool) -> KeySpec {
-    let flags = value.get(b"flags").map(Value::list).unwrap_or_default();
+fn spec(value: &RespValue, movable: bool) -> KeySpec {
+    let flags = value.get(b"flags").map(RespValue::list).unwrap_or_default();
     let has = |flag: &[u8]| flags.iter().any(|word| word.text() == Some(flag));
     KeySpec {
         begin: value
             .get(b"begin_search")
             .and_then(begin)
-            .unwrap_or(Begin::Unknown),
-        find: value.get(b"find_keys").and_then(find).unwrap_or(Find::Unknown),
+            .unwrap_or(BeginSearch::Unknown),
+        find: value
+            .get(b"find_keys")
+            .and_then(find)
+            .unwrap_or(FindKeys::Unknown),
         access: match (has(b"not_key"), has(b"RO")) {
-            (true, _) => Access::None,
-            (false, true) => Access::Read,
+            (true, _) => KeyAccess::None,
+            (false, true) => KeyAccess::Read,
             // Also if there is no flag.
-            (false, false) => Access::Write,
+            (false, false) => KeyAccess::Write,
         },
         // A module that finds its keys by a function of its own gets these two flags. The specification then
         // has only the keys that it declared at its start.
@@ -93,11 +98,11 @@ fn spec(value: &Value, movable: bool) -> KeySpec {
     }
 }
 
-fn begin(value: &Value) -> Option<Begin> {
+fn begin(value: &RespValue) -> Option<BeginSearch> {
     let spec = value.get(b"spec")?;
     match value.get(b"type")?.text()? {
-        b"index" => Some(Begin::Index(spec.get(b"index")?.integer()?)),
-        b"keyword" => Some(Begin::Keyword(
+        b"index" => Some(BeginSearch::Index(spec.get(b"index")?.integer()?)),
+        b"keyword" => Some(BeginSearch::Keyword(
             spec.get(b"keyword")?.text()?.into(),
             spec.get(b"startfrom")?.integer()?,
         )),
@@ -105,16 +110,16 @@ fn begin(value: &Value) -> Option<Begin> {
     }
 }
 
-fn find(value: &Value) -> Option<Find> {
+fn find(value: &RespValue) -> Option<FindKeys> {
     let spec = value.get(b"spec")?;
-    let number = |key: &[u8]| spec.get(key).and_then(Value::integer);
+    let number = |key: &[u8]| spec.get(key).and_then(RespValue::integer);
     match value.get(b"type")?.text()? {
-        b"range" => Some(Find::Range {
+        b"range" => Some(FindKeys::Range {
             last: number(b"lastkey")?,
             step: number(b"keystep")?,
             limit: number(b"limit")?,
         }),
-        b"keynum" => Some(Find::Count {
+        b"keynum" => Some(FindKeys::Count {
             count_at: number(b"keynumidx")?,
             first: number(b"firstkey")?,
             step: number(b"keystep")?,

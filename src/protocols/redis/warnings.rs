@@ -4,7 +4,7 @@
 //! answers to `COMMAND`. The lists only serve for warnings: the server's own table decides about each command.
 
 use crate::config::nearest;
-use crate::decide::rules::Action;
+use crate::decide::rules::RuleAction;
 
 /// A warning about a name that no server knows, or whose command the rules never get.
 pub(super) fn warning_about_name(text: &str) -> Option<String> {
@@ -19,11 +19,11 @@ pub(super) fn warning_about_name(text: &str) -> Option<String> {
     if is_known(&name) {
         return None;
     }
-    let cure = cure_of_syntax(&name).or_else(|| cure_of_spelling(first, below))?;
-    Some(format!("{text:?} is not the name of a known command; {cure}"))
+    let hint = hint_of_syntax(&name).or_else(|| hint_of_spelling(first, below))?;
+    Some(format!("{text:?} is not the name of a known command; {hint}"))
 }
 
-fn cure_of_syntax(name: &str) -> Option<String> {
+fn hint_of_syntax(name: &str) -> Option<String> {
     let upper = name.to_ascii_uppercase();
     if name.contains(['*', '?', '@']) || matches!(name, "all" | "any" | "allcommands" | "write") {
         return Some("there are no wildcards or categories here: list each command".into());
@@ -38,7 +38,7 @@ fn cure_of_syntax(name: &str) -> Option<String> {
     (several.len() > 1).then(|| format!("write a list, as [{}]", several.join(", ")))
 }
 
-fn cure_of_spelling(first: &str, below: &str) -> Option<String> {
+fn hint_of_spelling(first: &str, below: &str) -> Option<String> {
     // Modules put a dot into the names of their commands.
     if first.contains('.') {
         return None;
@@ -49,7 +49,7 @@ fn cure_of_spelling(first: &str, below: &str) -> Option<String> {
         _ => nearest(first, all().filter_map(|known| known.split('|').next()))?,
     };
     let mut subcommands = all().filter_map(|known| known.strip_prefix(meant)?.strip_prefix('|'));
-    let cure = match nearest(below, subcommands.clone()).filter(|_| !below.is_empty()) {
+    let hint = match nearest(below, subcommands.clone()).filter(|_| !below.is_empty()) {
         Some(below) => format!(
             "did you mean {}?",
             format!("{meant} {below}").to_ascii_uppercase()
@@ -60,24 +60,24 @@ fn cure_of_spelling(first: &str, below: &str) -> Option<String> {
         }
         None => format!("rules don't read arguments: write {}", meant.to_ascii_uppercase()),
     };
-    Some(cure)
+    Some(hint)
 }
 
 /// A warning about a command that doesn't fit the rest of its rule. `name` is in lower case.
-pub(super) fn warning_in_rule(name: &str, has_keys: bool, action: Action) -> Option<String> {
+pub(super) fn warning_in_rule(name: &str, has_keys: bool, action: RuleAction) -> Option<String> {
     // A server can have commands of other names. Only a rule that denies lets a command through by missing it.
     let is_strange = || !is_known(name) && !name.contains('.') && warning_about_name(name).is_none();
     let warning = match action {
-        Action::Deny if is_only(name, &[READS, KEYLESS_READS]) => {
+        RuleAction::Deny if is_only(name, &[READS, KEYLESS_READS]) => {
             "only reads, and action: deny refuses only writes; to forbid it, use an ACL of the server"
         }
         _ if has_keys && !may_have_keys(name) => {
             "names no key, so a rule with keys never takes it; give it a rule without keys"
         }
-        Action::Deny if is_strange() => {
+        RuleAction::Deny if is_strange() => {
             "is not the name of a known command; the rule denies it only if the server has this very name"
         }
-        Action::Deny | Action::Fence => return None,
+        RuleAction::Deny | RuleAction::Fence => return None,
     };
     Some(format!("{} {warning}", name.to_ascii_uppercase()))
 }

@@ -6,30 +6,30 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::{Database, Dialect};
+use super::{DatabaseDialect, SqlProtocol};
 use crate::gate::Gate;
-use crate::marks::keeper::LapseWaiter;
+use crate::marks::keeper::ExpiryWaiter;
 
 /// Asks the server again and again, because a request stops one statement, and only if that has begun. False if a
 /// request may still be on its way at the end.
-pub(super) async fn cancel_until<D: Dialect>(
+pub(super) async fn cancel_until<D: DatabaseDialect>(
     dialect: &D,
-    gate: &Gate<Database<D>>,
+    gate: &Gate<SqlProtocol<D>>,
     has_ended: &Notify,
 ) -> bool {
-    let mut is_calm = true;
+    let mut no_cancel_pending = true;
     for millis in (10..1000).step_by(10).chain(std::iter::repeat(1000)) {
         let pause = Duration::from_millis(millis);
         if timeout(pause, has_ended.notified()).await.is_ok() {
             break;
         }
-        is_calm &= timeout(CANCEL_MAX, dialect.cancel(gate, false)).await.is_ok();
+        no_cancel_pending &= timeout(CANCEL_MAX, dialect.cancel(gate, false)).await.is_ok();
     }
-    is_calm && timeout(CANCEL_MAX, dialect.cancels_ended()).await.is_ok()
+    no_cancel_pending && timeout(CANCEL_MAX, dialect.cancels_ended()).await.is_ok()
 }
 
 /// Ends when a cancelled statement has had its `response_timeout`.
-pub(super) async fn overdue<D: Dialect>(dialect: &D, gate: &Gate<Database<D>>) {
+pub(super) async fn overdue<D: DatabaseDialect>(dialect: &D, gate: &Gate<SqlProtocol<D>>) {
     sleep(gate.settings.response_timeout).await;
     // A statement that was never cancelled could run on for longer than the doubt lasts.
     while dialect.is_cancel_deferred() {
@@ -39,7 +39,7 @@ pub(super) async fn overdue<D: Dialect>(dialect: &D, gate: &Gate<Database<D>>) {
 
 /// Ends when the gate gives a cancelled batch up. A request to cancel stops only one of its statements, so it is quicker
 /// to reset the connection, and to prove the session's end.
-pub(super) async fn batch_overdue<D: Dialect>(dialect: &D) {
+pub(super) async fn batch_overdue<D: DatabaseDialect>(dialect: &D) {
     sleep(BATCH_MAX).await;
     while dialect.is_cancel_deferred() {
         sleep(BATCH_MAX).await;
@@ -47,9 +47,9 @@ pub(super) async fn batch_overdue<D: Dialect>(dialect: &D) {
 }
 
 /// Ends when this instance stops being the owner.
-pub(super) async fn lapsed(waiter: Option<LapseWaiter>) {
+pub(super) async fn expired(waiter: Option<ExpiryWaiter>) {
     match waiter {
-        Some(mut waiter) => poll_fn(|cx| waiter.poll_lapsed(cx)).await,
+        Some(mut waiter) => poll_fn(|cx| waiter.poll_expired(cx)).await,
         None => pending().await,
     }
 }

@@ -5,7 +5,7 @@ use crate::base::reason::INTERRUPTED;
 
 /// What these statements may have written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Effect {
+pub(super) enum StatementOutcome {
     /// The server has not got them, or rolls them back.
     Nothing,
     /// The gate has stopped them. But a procedure can commit on its way, and some tables know no rollback.
@@ -14,14 +14,14 @@ pub(super) enum Effect {
     Unknown,
 }
 
-impl Effect {
+impl StatementOutcome {
     /// The error for a refusal with this reason and text. `ended` names what the refusal ends.
     pub(super) fn error(self, reason: Reason, text: String, ended: &str) -> (Reason, String) {
         let doubt = match self {
             _ if matches!(reason, Reason::UpstreamFailed | Reason::UpstreamTimeout) => return (reason, text),
-            Effect::Unknown => UNKNOWN,
-            Effect::Partial if reason.invites_retry() => INTERRUPTED,
-            Effect::Partial | Effect::Nothing => return (reason, text),
+            StatementOutcome::Unknown => UNKNOWN,
+            StatementOutcome::Partial if reason.invites_retry() => INTERRUPTED,
+            StatementOutcome::Partial | StatementOutcome::Nothing => return (reason, text),
         };
         let cause = text.trim_start_matches("fencegate: ");
         let text = format!("fencegate: upstream-failed: {doubt}; the {ended} ended with {cause}");

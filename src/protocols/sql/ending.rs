@@ -14,82 +14,82 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::Dialect;
-use super::cancelling::{CANCEL_MAX, batch_overdue, cancel_until, lapsed, overdue};
-use super::effect::{Effect, UNKNOWN};
-use super::holder::Holder;
-use super::last_answers::LastAnswers;
-use super::link::{End, Link, drop_own_answer, send_server};
-use super::session::Session;
-use crate::base::{Idle, Reason};
+use super::DatabaseDialect;
+use super::cancelling::{CANCEL_MAX, batch_overdue, cancel_until, expired, overdue};
+use super::connections::{ClientServerLink, SqlSessionEnd, drop_own_response, send_server};
+use super::effect::{StatementOutcome, UNKNOWN};
+use super::final_responses::FinalResponses;
+use super::holder::SqlHolder;
+use super::session::SqlSession;
+use crate::base::{IdleFlag, Reason};
 use crate::gate::admission::Refusal;
-use crate::gate::upstream::Conn;
+use crate::gate::upstream::UpstreamConn;
 use crate::marks::keeper::Flight;
-use crate::wire::conversation::{Activity, Conversation};
+use crate::wire::conversation::{ServerActivity, SqlConversation};
 
 /// Ends a session for this reason.
-pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) {
+pub async fn finish<D: DatabaseDialect>(session: SqlSession<'_, D>, end: SqlSessionEnd, idle: &IdleFlag) {
     // No fence waits for such a statement, so nobody reads its answer. The server may still commit it.
     let runs_unfenced = session.is_fenced()
         && !session.has_fences()
-        && session.link.conversation.activity() != Activity::Idle;
-    let Session {
+        && session.link.conversation.activity() != ServerActivity::Idle;
+    let SqlSession {
         dialect,
         mut holder,
         flight,
         mut record,
         outbox,
-        answer_len,
+        answer_len: response_len,
         link,
         is_overdue,
         ..
     } = session;
-    let Link {
+    let ClientServerLink {
         client,
         mut server,
         conversation,
     } = link;
     let mut refusal = match end {
-        End::Refused(refusal) => Some(*refusal),
-        End::Over => None,
+        SqlSessionEnd::Refused(refusal) => Some(*refusal),
+        SqlSessionEnd::Over => None,
     };
-    let bytes = server.inbox.filled()[..answer_len].to_vec();
-    server.inbox.consume(answer_len);
-    let mut last = LastAnswers::new(bytes, conversation.clone());
-    let progress = Progress {
+    let bytes = server.inbox.filled()[..response_len].to_vec();
+    server.inbox.consume(response_len);
+    let mut last = FinalResponses::new(bytes, conversation.clone());
+    let signals = DrainSignals {
         has_batch: conversation.has_batch() && !holder.may_lack_proof(),
-        ..Progress::default()
+        ..DrainSignals::default()
     };
     let is_broken = refusal
         .as_ref()
         .is_some_and(|refusal| refusal.reason == Reason::UpstreamUnreachable);
     // A healthy server closes idle sessions too, so that is no failure of the store.
-    let was_closed_idle = is_broken && conversation.activity() != Activity::Working;
-    let mut drain = Drain {
+    let was_closed_idle = is_broken && conversation.activity() != ServerActivity::Working;
+    let mut drain = ServerDrain {
         server,
         conversation,
         has_unsent: !outbox.is_empty(),
         is_broken,
     };
-    let mut effect = Effect::Nothing;
+    let mut effect = StatementOutcome::Nothing;
     match flight.filter(|flight| flight.is_committed() || holder.is_overruled()) {
         None => {
             drain.close().await;
             record.ended();
             if runs_unfenced && is_broken {
-                refusal = Some(Doubt::Broken.refusal());
+                refusal = Some(SessionDoubt::Broken.refusal());
             } else if runs_unfenced {
-                effect = Effect::Unknown;
+                effect = StatementOutcome::Unknown;
             }
         }
         Some(flight) => {
-            let was_at_work = drain.conversation.activity() != Activity::Idle;
+            let was_at_work = drain.conversation.activity() != ServerActivity::Idle;
             // Unless the drain wins, the flight is in doubt. It wins at once if the server owes no answer.
             let settled = tokio::select! {
                 biased;
-                settled = drain.settle(&mut last, &progress) => settled,
-                () = ready(()), if is_overdue => Err(if progress.has_batch { Doubt::LongBatch } else { Doubt::Silent }),
-                why = give_up(&dialect, &mut holder, &flight, &progress, refusal.is_some() && !is_broken) => Err(why),
+                settled = drain.settle(&mut last, &signals) => settled,
+                () = ready(()), if is_overdue => Err(if signals.has_batch { SessionDoubt::LongBatch } else { SessionDoubt::Silent }),
+                why = give_up(&dialect, &mut holder, &flight, &signals, refusal.is_some() && !is_broken) => Err(why),
             };
             match settled {
                 Ok(()) => {
@@ -98,15 +98,18 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
                     let is_interrupted =
                         flight.is_fenced_write() && (was_at_work || drain.conversation.is_interrupted());
                     if is_interrupted && !drain.has_unsent && !is_overdue {
-                        let looking =
-                            holder.look_for_new_parts(&dialect, (&mut drain.server, 0), &drain.conversation);
-                        drain.has_unsent = !looking.await;
+                        let refreshing = holder.refresh_remote_parts(
+                            &dialect,
+                            (&mut drain.server, 0),
+                            &drain.conversation,
+                        );
+                        drain.has_unsent = !refreshing.await;
                     }
                     drain.close().await;
                     match holder.gap().filter(|_| is_interrupted) {
                         Some(why) => {
                             holder.leave_running(flight, &mut record, &why);
-                            effect = Effect::Unknown;
+                            effect = StatementOutcome::Unknown;
                         }
                         None => flight.settle(),
                     }
@@ -117,17 +120,22 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
                     let reason = lost.reason;
                     match doubt {
                         // The server has got no `COMMIT`.
-                        Doubt::LongBatch if refusal.is_some() && drain.conversation.in_transaction() => {
-                            effect = Effect::Partial
+                        SessionDoubt::LongBatch
+                            if refusal.is_some() && drain.conversation.in_transaction() =>
+                        {
+                            effect = StatementOutcome::Partial
                         }
-                        Doubt::LongBatch if refusal.is_some() => effect = Effect::Unknown,
+                        SessionDoubt::LongBatch if refusal.is_some() => effect = StatementOutcome::Unknown,
                         _ => refusal = Some(lost),
                     }
                     // The reset comes before the doubt begins, because the kernel could send bytes until then.
                     drop(drain);
                     holder.lose(flight, record, reason);
-                    let _in_time =
-                        timeout(CANCEL_MAX, dialect.cancel(holder.gate(), doubt == Doubt::Broken)).await;
+                    let _in_time = timeout(
+                        CANCEL_MAX,
+                        dialect.cancel(holder.gate(), doubt == SessionDoubt::Broken),
+                    )
+                    .await;
                 }
             }
         }
@@ -140,20 +148,20 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
         false => holder.refuse(&refusal),
     };
     let (reason, text) = effect.error(refusal.reason, text, "session");
-    idle.rest();
-    let patience = if holder.gate().phase.is_closed() {
+    idle.set_idle();
+    let delivery_timeout = if holder.gate().phase.is_closed() {
         STOPPING_MAX
     } else {
         PAUSE_MAX
     };
     let text = (!holder.only_disconnects(refusal.reason)).then_some(&*text);
     drop((holder, dialect));
-    let _in_time = timeout(patience, last.deliver(client, reason, text)).await;
+    let _in_time = timeout(delivery_timeout, last.deliver(client, reason, text)).await;
 }
 
 /// What the reader of the last answers tells the future that cancels statements.
 #[derive(Default)]
-struct Progress {
+struct DrainSignals {
     statement_failed: Notify,
     /// Answers are being thrown away. A long result that nobody reads should not go on.
     overflowed: Notify,
@@ -163,23 +171,23 @@ struct Progress {
 
 /// Why a flight is in doubt.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Doubt {
+enum SessionDoubt {
     Broken,
     Silent,
-    Disowned,
+    NotOwner,
     LongBatch,
 }
 
-impl Doubt {
+impl SessionDoubt {
     fn refusal(self) -> Refusal {
         let (reason, why) = match self {
-            Doubt::Broken => (Reason::UpstreamFailed, "the connection to the server broke"),
-            Doubt::Silent => (
+            SessionDoubt::Broken => (Reason::UpstreamFailed, "the connection to the server broke"),
+            SessionDoubt::Silent => (
                 Reason::UpstreamTimeout,
                 "the server did not answer within response_timeout",
             ),
-            Doubt::Disowned => (Reason::UpstreamFailed, "this gate has stopped being the owner"),
-            Doubt::LongBatch => (Reason::UpstreamFailed, "the gate has broken off a batch"),
+            SessionDoubt::NotOwner => (Reason::UpstreamFailed, "this gate has stopped being the owner"),
+            SessionDoubt::LongBatch => (Reason::UpstreamFailed, "the gate has broken off a batch"),
         };
         Refusal::new(reason, format!("{why}; {UNKNOWN}"))
     }
@@ -187,21 +195,21 @@ impl Doubt {
 
 /// Cancels the session's statements, and returns when the gate stops waiting for their answers. If the
 /// client has left by itself, they may run until a newer holder comes (S8).
-async fn give_up<D: Dialect>(
+async fn give_up<D: DatabaseDialect>(
     dialect: &D,
-    holder: &mut Holder<'_, D>,
+    holder: &mut SqlHolder<'_, D>,
     flight: &Flight<'_>,
-    progress: &Progress,
+    signals: &DrainSignals,
     is_refused: bool,
-) -> Doubt {
+) -> SessionDoubt {
     let gate = Arc::clone(holder.gate());
     let cancelling = async {
         if !is_refused {
             // No branch loses anything.
             tokio::select! {
                 _ = poll_fn(|cx| holder.poll_overtaken(cx, false)) => {}
-                () = progress.overflowed.notified() => {}
-                () = gate.phase.closed() => sleep(gate.session_patience()).await,
+                () = signals.overflowed.notified() => {}
+                () = gate.phase.closed() => sleep(gate.session_grace_period()).await,
             }
         }
         // Each statement of a pipeline gets the whole time. The server has only so many of them.
@@ -210,21 +218,21 @@ async fn give_up<D: Dialect>(
         loop {
             tokio::select! {
                 _ = cancel_until(dialect, &gate, &never) => {}
-                () = overdue(dialect, &gate) => return Doubt::Silent,
-                () = &mut batch_overdue, if progress.has_batch => return Doubt::LongBatch,
-                () = progress.statement_failed.notified() => {}
+                () = overdue(dialect, &gate) => return SessionDoubt::Silent,
+                () = &mut batch_overdue, if signals.has_batch => return SessionDoubt::LongBatch,
+                () = signals.statement_failed.notified() => {}
             }
         }
     };
     tokio::select! {
         doubt = cancelling => doubt,
-        () = lapsed(flight.lapse_waiter()) => Doubt::Disowned,
+        () = expired(flight.expiry_waiter()) => SessionDoubt::NotOwner,
     }
 }
 
 /// The server's side of a session that ends.
-struct Drain<C> {
-    server: Conn,
+struct ServerDrain<C> {
+    server: UpstreamConn,
     conversation: C,
     /// The conversation counts messages that the server will never get.
     has_unsent: bool,
@@ -232,41 +240,45 @@ struct Drain<C> {
     is_broken: bool,
 }
 
-impl<C: Conversation> Drain<C> {
+impl<C: SqlConversation> ServerDrain<C> {
     /// Reads answers until the server has finished.
-    async fn settle(&mut self, last: &mut LastAnswers<C>, progress: &Progress) -> Result<(), Doubt> {
+    async fn settle(
+        &mut self,
+        last: &mut FinalResponses<C>,
+        signals: &DrainSignals,
+    ) -> Result<(), SessionDoubt> {
         let (mut has_ended, mut is_understood) = (false, true);
         loop {
-            is_understood = is_understood && self.take_answers(last, progress);
+            is_understood = is_understood && self.take_responses(last, signals);
             if !is_understood {
                 self.server.inbox.clear();
             }
             let activity = self.conversation.activity();
-            let may_wait_for_us = activity == Activity::Unfinished || self.has_unsent || !is_understood;
-            if activity == Activity::Idle && !may_wait_for_us {
+            let may_wait_for_us = activity == ServerActivity::Unfinished || self.has_unsent || !is_understood;
+            if activity == ServerActivity::Idle && !may_wait_for_us {
                 return Ok(());
             }
             if may_wait_for_us && !has_ended && !self.is_broken {
-                last.is_incomplete |= !self.ask_for_answers().await;
-                self.server.end_writes().map_err(|_| Doubt::Broken)?;
+                last.is_incomplete |= !self.request_responses().await;
+                self.server.end_writes().map_err(|_| SessionDoubt::Broken)?;
                 (has_ended, self.has_unsent) = (true, true);
             }
             match self.server.read_more().await {
                 Ok(()) => tokio::task::yield_now().await,
                 Err(error)
                     if error.kind() == io::ErrorKind::UnexpectedEof
-                        && (has_ended || activity == Activity::Closing) =>
+                        && (has_ended || activity == ServerActivity::Closing) =>
                 {
                     return Ok(());
                 }
-                Err(_) => return Err(Doubt::Broken),
+                Err(_) => return Err(SessionDoubt::Broken),
             }
         }
     }
 
     /// Asks for the answers that the server holds back, because it drops them at the end of the connection.
     /// False if that is not possible.
-    async fn ask_for_answers(&mut self) -> bool {
+    async fn request_responses(&mut self) -> bool {
         let Some(flush) = self.conversation.flush() else {
             return true;
         };
@@ -279,8 +291,8 @@ impl<C: Conversation> Drain<C> {
     }
 
     /// Keeps the answers in the inbox for the client. False if the gate can't follow them any more.
-    fn take_answers(&mut self, last: &mut LastAnswers<C>, progress: &Progress) -> bool {
-        if drop_own_answer(&mut self.server, &mut self.conversation).is_err() {
+    fn take_responses(&mut self, last: &mut FinalResponses<C>, signals: &DrainSignals) -> bool {
+        if drop_own_response(&mut self.server, &mut self.conversation).is_err() {
             return false;
         }
         loop {
@@ -295,10 +307,10 @@ impl<C: Conversation> Drain<C> {
                     }
                     last.keep(&bytes[..len], &self.conversation);
                     if is_error {
-                        progress.statement_failed.notify_one();
+                        signals.statement_failed.notify_one();
                     }
                     if last.is_full {
-                        progress.overflowed.notify_one();
+                        signals.overflowed.notify_one();
                     }
                     self.server.inbox.consume(len);
                 }
@@ -310,7 +322,9 @@ impl<C: Conversation> Drain<C> {
     /// Closes the connection. The server rolls an open transaction back.
     async fn close(mut self) {
         // In the middle of a message, these bytes could complete it.
-        if self.has_unsent || self.conversation.is_sending() || self.conversation.activity() != Activity::Idle
+        if self.has_unsent
+            || self.conversation.is_sending()
+            || self.conversation.activity() != ServerActivity::Idle
         {
             return;
         }

@@ -1,16 +1,20 @@
 //! `fencegate explain` for databases: says what the gate would do with a login.
 
-use crate::config::Listener;
-use crate::decide::rules::database::{DatabaseRules, Label, Login, LoginField, Naming};
-use crate::decide::rules::{Scope, Scratch, Sender};
-use crate::gate::{Asked, Lines, Unit};
+use crate::config::ListenerConfig;
+use crate::decide::rules::database::{DatabaseLogin, DatabaseRules, LoginField, LoginLabel, ResourceNaming};
+use crate::decide::rules::{ClientIdentity, RuleScratch, TokenScope};
+use crate::gate::{ExplainOutput, ExplainQuery, VerdictUnit};
 
 /// Explains the login that is asked about.
-pub fn explain(listener: &Listener, rules: &DatabaseRules, asked: &Asked) -> Result<String, String> {
+pub fn explain(
+    listener: &ListenerConfig,
+    rules: &DatabaseRules,
+    asked: &ExplainQuery,
+) -> Result<String, String> {
     let login = login(rules, asked)?;
-    let mut scratch = Scratch::default();
-    let rule = rules.extract(&login, &Sender::at(asked.from), &mut scratch.claims);
-    let mut lines = Lines::about(listener);
+    let mut scratch = RuleScratch::default();
+    let rule = rules.extract(&login, &ClientIdentity::at(asked.from), &mut scratch.claims);
+    let mut lines = ExplainOutput::about(listener);
     lines.add(
         "login",
         &format!("user {:?}, database {:?}", login.user, login.database),
@@ -18,11 +22,11 @@ pub fn explain(listener: &Listener, rules: &DatabaseRules, asked: &Asked) -> Res
     lines.add("rule", rule.map_or("none matches", |rule| &rule.name));
     lines.add_claims(&scratch, scratch.claims.objection().and(asked.token.as_deref()));
     let unit = match rules.scope(rule) {
-        Scope::Session => Unit::Session,
-        Scope::Transaction => Unit::Transaction,
+        TokenScope::Session => VerdictUnit::Session,
+        TokenScope::Transaction => VerdictUnit::Transaction,
     };
     let passes = match rule {
-        Some(_) if unit == Unit::Transaction => {
+        Some(_) if unit == VerdictUnit::Transaction => {
             "passes without a fence: it names no resource and has no token"
         }
         Some(_) => "passes: it has no token, so it starts as read-only",
@@ -32,13 +36,16 @@ pub fn explain(listener: &Listener, rules: &DatabaseRules, asked: &Asked) -> Res
     Ok(lines.0)
 }
 
-fn login(rules: &DatabaseRules, asked: &Asked) -> Result<Login, String> {
-    let mut login = Login {
+fn login(rules: &DatabaseRules, asked: &ExplainQuery) -> Result<DatabaseLogin, String> {
+    let mut login = DatabaseLogin {
         renewed: asked.token.clone().map(String::into_bytes),
-        ..Login::default()
+        ..DatabaseLogin::default()
     };
     let labels = asked.labels().filter(|_| !asked.words.is_empty()).ok_or(USAGE)?;
-    for (label, value) in [(Label::Lock, labels.lock), (Label::Tokens, labels.tokens)] {
+    for (label, value) in [
+        (LoginLabel::Lock, labels.lock),
+        (LoginLabel::Tokens, labels.tokens),
+    ] {
         let name = format!("fencegate.{}", label.word());
         login
             .settings
@@ -52,7 +59,7 @@ fn login(rules: &DatabaseRules, asked: &Asked) -> Result<Login, String> {
         }
     }
     let fence = rules.rule_of(&login).and_then(|rule| rule.fences.first());
-    if let (Some(Naming::Client(source)), Some(resource)) =
+    if let (Some(ResourceNaming::Client(source)), Some(resource)) =
         (fence.map(|fence| &fence.resource), &asked.resource)
     {
         match &source.field {

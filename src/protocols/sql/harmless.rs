@@ -1,10 +1,13 @@
 //! The statements that a rule lists as harmless.
 
-use crate::wire::steps::Listed;
+use crate::wire::steps::HarmlessStatements;
 use crate::wire::{mysql, postgres};
 
 /// Reads a rule's `harmless_statements`. `None` if one of them could never match.
-pub(super) fn listed<'a>(protocol: &str, texts: impl Iterator<Item = &'a String>) -> Option<Listed> {
+pub(super) fn listed<'a>(
+    protocol: &str,
+    texts: impl Iterator<Item = &'a String>,
+) -> Option<HarmlessStatements> {
     match protocol {
         "mysql" => mysql::listed(texts.map(String::as_str)),
         _ => postgres::listed(texts.map(String::as_str)),

@@ -16,88 +16,88 @@ use std::task::{Context, Poll};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
-pub(super) use self::outage::Keepers;
+pub(super) use self::outage::KeeperChain;
 use self::record::FirstRecord;
-pub(super) use self::record::Record;
-use self::reload::Earlier;
-use super::identity::{ProofState, Remote};
-use super::link::{ClientLink, End, read_server};
-use super::{Database, Dialect, Settings};
-use crate::base::{Buf, ClientCert, Reason};
+pub(super) use self::record::SqlSessionRecord;
+use self::reload::EarlierGateEntry;
+use super::connections::{SqlClientConn, SqlSessionEnd, read_server};
+use super::identity::{ProofState, RemoteWork};
+use super::{DatabaseDialect, SqlProtocol, SqlSettings};
+use crate::base::{ByteBuf, ClientCert, Reason};
 use crate::decide::fence::Claim;
-use crate::decide::rules::database::{DatabaseRule, Label, Login};
-use crate::decide::rules::verdict::{Claims, Fault, Objection, Verdict};
-use crate::decide::rules::{FieldValue, Missing, Scope, Sender};
-use crate::gate::admission::{self, Refusal, ask, asks_of};
-use crate::gate::upstream::{Conn, Use};
+use crate::decide::rules::database::{DatabaseLogin, DatabaseRule, LoginLabel};
+use crate::decide::rules::verdict::{ObjectionKind, RequestClaims, RuleObjection, Verdict};
+use crate::decide::rules::{ClientIdentity, MissingTokenPolicy, RawFieldValue, TokenScope};
+use crate::gate::admission::{self, Refusal, resource_claim, resource_claims_of};
+use crate::gate::upstream::{ConnPurpose, UpstreamConn};
 use crate::gate::{
-    CurrentGate, Gate, GateOnCore, OUTDATED, OpenSession, Origin, TrackedSession, read_proxy_header,
+    ClientOrigin, CurrentGate, Gate, GateOnCore, OUTDATED, OpenSession, TrackedSession, read_proxy_header,
 };
-use crate::marks::keeper::{Busy, Cut, Keeper, SessionWatch, Work};
-use crate::net::Stream;
-use crate::observe::Decisions;
+use crate::marks::keeper::{FlightCut, Keeper, SessionWatch, WorkGuard, WorkKind};
+use crate::net::NetStream;
+use crate::observe::DecisionCounters;
 use crate::observe::events;
-use crate::observe::statement::Stated;
-use crate::wire::proxy::Header;
+use crate::observe::statement::RawStatement;
+use crate::wire::proxy::ProxyHeader;
 
 /// The client of one session.
 #[derive(Debug)]
-pub struct Holder<'k, D: Dialect> {
+pub struct SqlHolder<'k, D: DatabaseDialect> {
     /// The session was started as read-only, because it has no token for its resources.
     pub is_read_only: bool,
     /// An enforcing rule would have started the session as read-only.
     began_without_claims: bool,
     pub(super) proof_state: ProofState,
-    pub(super) remote: Remote,
-    current_gate: CurrentGate<Database<D>>,
-    serving: Arc<GateOnCore<Database<D>>>,
+    pub(super) remote: RemoteWork,
+    current_gate: CurrentGate<SqlProtocol<D>>,
+    serving: Arc<GateOnCore<SqlProtocol<D>>>,
     /// Tells that a reload ends the session.
-    open: OpenSession<Settings<D::Options>>,
+    open: OpenSession<SqlSettings<D::Options>>,
     /// The session keeps this while the server runs a statement that only earlier rules have admitted.
-    earlier: Option<Box<Earlier<D>>>,
+    earlier: Option<Box<EarlierGateEntry<D>>>,
     /// A reload has brought settings under which the login would have been another one.
     must_log_in_again: bool,
     has_followed_reload: bool,
     /// The first of `keepers`.
     keeper: &'k Arc<Keeper>,
-    keepers: &'k Keepers,
+    keepers: &'k KeeperChain,
     pub(super) tracked: TrackedSession,
-    pub(super) origin: Origin,
+    pub(super) origin: ClientOrigin,
     cert: Option<Box<ClientCert>>,
     /// Idle sessions may share it.
-    login: Arc<Login>,
+    login: Arc<DatabaseLogin>,
     /// The scope of the first login's rule.
-    scope: Option<Scope>,
+    scope: Option<TokenScope>,
     /// Who the login says the client is. The sessions of a pool share it.
-    stated: Arc<Stated>,
+    stated: Arc<RawStatement>,
     login_deadline: Instant,
     /// The session's rule, resources and tokens. Idle sessions may share them.
-    claims: Arc<Claims>,
+    claims: Arc<RequestClaims>,
     has_unread_token: bool,
     /// There is one once the session was admitted with its present tokens.
     watch: Option<Box<SessionWatch<'k>>>,
     /// There is one during a statement or a transaction, so that a stop waits for its end.
-    busy: Option<Busy<'k>>,
+    busy: Option<WorkGuard<'k>>,
     first_record: FirstRecord,
 }
 
-impl<'k, D: Dialect> Holder<'k, D> {
+impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
     pub(super) fn new(
-        current_gate: CurrentGate<Database<D>>,
-        keepers: &'k Keepers,
+        current_gate: CurrentGate<SqlProtocol<D>>,
+        keepers: &'k KeeperChain,
         peer: SocketAddr,
     ) -> Self {
         let serving = current_gate.get();
-        let open = serving.gate.sessions.open(Origin::at(peer).peer());
+        let open = serving.gate.sessions.open(ClientOrigin::at(peer).peer());
         open.set_current(true);
-        let mut claims = Claims::default();
-        let fault = Fault::Unreadable(Reason::BadRequest, "the client has not logged in");
-        claims.object(Objection::new(fault, None));
-        Holder {
+        let mut claims = RequestClaims::default();
+        let fault = ObjectionKind::Unreadable(Reason::BadRequest, "the client has not logged in");
+        claims.object(RuleObjection::new(fault, None));
+        SqlHolder {
             is_read_only: false,
             began_without_claims: false,
             proof_state: ProofState::default(),
-            remote: Remote::default(),
+            remote: RemoteWork::default(),
             login_deadline: Instant::now() + serving.gate.settings.limits.login_timeout,
             open,
             tracked: serving.gate.phase.sessions.track(&serving.gate.listener),
@@ -108,7 +108,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
             serving,
             keeper: &keepers.first,
             keepers,
-            origin: Origin::at(peer),
+            origin: ClientOrigin::at(peer),
             cert: None,
             login: Arc::default(),
             scope: None,
@@ -123,14 +123,14 @@ impl<'k, D: Dialect> Holder<'k, D> {
 
     /// The gate whose rules the session is under.
     #[must_use]
-    pub fn gate(&self) -> &Arc<Gate<Database<D>>> {
+    pub fn gate(&self) -> &Arc<Gate<SqlProtocol<D>>> {
         &self.serving.gate
     }
 
     // ---- the login
 
     /// Reads the PROXY header, if the listener expects one. `None` if the connection has ended.
-    pub(super) async fn accept(&mut self, socket: TcpStream) -> Option<ClientLink> {
+    pub(super) async fn accept(&mut self, socket: TcpStream) -> Option<SqlClientConn> {
         if self.gate().settings.accept_proxy {
             let mut bytes = Vec::new();
             let read = timeout_at(
@@ -142,18 +142,18 @@ impl<'k, D: Dialect> Holder<'k, D> {
                 self.refuse(&Refusal::new(Reason::BadRequest, wrong?));
                 return None;
             }
-            let (header, _) = Header::parse(&bytes, PROXY_MAX).ok()??;
+            let (header, _) = ProxyHeader::parse(&bytes, PROXY_MAX).ok()??;
             self.origin.announced = header.addresses.map(|addresses| addresses.source);
             Arc::make_mut(&mut self.login).tlvs = header
                 .tlvs()
                 .map(|(kind, value)| (kind, value.to_vec()))
                 .collect();
         }
-        let stream = Stream::tcp(socket);
+        let stream = NetStream::tcp(socket);
         stream.keep_alive();
-        (!self.gate().phase.is_closed()).then(|| ClientLink {
+        (!self.gate().phase.is_closed()).then(|| SqlClientConn {
             stream,
-            inbox: Buf::default(),
+            inbox: ByteBuf::default(),
         })
     }
 
@@ -161,17 +161,20 @@ impl<'k, D: Dialect> Holder<'k, D> {
     ///
     /// # Errors
     /// The step failed, or the time is over.
-    pub async fn in_time<T>(&self, step: impl Future<Output = Result<T, End>>) -> Result<T, End> {
-        let late = |_| End::new(Reason::BadRequest, "the login did not end within login_timeout");
+    pub async fn in_time<T>(
+        &self,
+        step: impl Future<Output = Result<T, SqlSessionEnd>>,
+    ) -> Result<T, SqlSessionEnd> {
+        let late = |_| SqlSessionEnd::new(Reason::BadRequest, "the login did not end within login_timeout");
         timeout_at(self.login_deadline, step).await.map_err(late)?
     }
 
     /// Waits for the first byte of the server's answer. If the login's time ends here, the store has failed.
-    pub(super) async fn await_server(&self, server: &mut Conn) -> Result<(), End> {
-        let answer = self
+    pub(super) async fn await_server(&self, server: &mut UpstreamConn) -> Result<(), SqlSessionEnd> {
+        let response = self
             .in_time(async { Ok(read_server(server, 1).await.map(drop)) })
             .await;
-        answer.inspect_err(|_late| self.gate().upstream_failures().count(Reason::UpstreamTimeout))?
+        response.inspect_err(|_late| self.gate().upstream_failures().count(Reason::UpstreamTimeout))?
     }
 
     /// Gives the session another `login_timeout`, for a new login.
@@ -180,16 +183,16 @@ impl<'k, D: Dialect> Holder<'k, D> {
     }
 
     /// Makes the TLS handshake with the client. `None` if it fails.
-    pub async fn start_tls(&mut self, client: ClientLink) -> Option<ClientLink> {
-        let patience = self.login_deadline.saturating_duration_since(Instant::now());
+    pub async fn start_tls(&mut self, client: SqlClientConn) -> Option<SqlClientConn> {
+        let time_left = self.login_deadline.saturating_duration_since(Instant::now());
         let stream = self
             .gate()
-            .handshake(client.stream.into_tcp()?, self.origin, patience)
+            .handshake(client.stream.into_tcp()?, self.origin, time_left)
             .await?;
         self.cert = stream.peer_names().map(Box::new);
-        Some(ClientLink {
+        Some(SqlClientConn {
             stream,
-            inbox: Buf::default(),
+            inbox: ByteBuf::default(),
         })
     }
 
@@ -198,14 +201,14 @@ impl<'k, D: Dialect> Holder<'k, D> {
     ///
     /// # Errors
     /// There is no connection.
-    pub async fn connect(&self, wanted: Use) -> Result<Conn, End> {
+    pub async fn connect(&self, wanted: ConnPurpose) -> Result<UpstreamConn, SqlSessionEnd> {
         let server = admission::connect_early(&self.serving.core.pool, wanted).await?;
         server.stream().keep_alive();
         Ok(server)
     }
 
     /// The core's part of the gate, the keeper, and what the session presents.
-    pub(super) fn parts(&self) -> (&super::Core, &Arc<Keeper>, &Claims) {
+    pub(super) fn parts(&self) -> (&super::SqlCore, &Arc<Keeper>, &RequestClaims) {
         (&self.serving.core, self.keeper, &self.claims)
     }
 
@@ -213,7 +216,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
 
     /// What the client has said about its session.
     #[must_use]
-    pub fn login(&self) -> &Login {
+    pub fn login(&self) -> &DatabaseLogin {
         &self.login
     }
 
@@ -235,26 +238,26 @@ impl<'k, D: Dialect> Holder<'k, D> {
     }
 
     /// A statement has changed what the client says about its session.
-    pub(crate) fn change_login(&mut self, login: Login) {
+    pub(crate) fn change_login(&mut self, login: DatabaseLogin) {
         self.login = Arc::new(login);
         self.judge();
     }
 
     /// Refuses what a client has sent, unless its session passes without a fence anyway.
-    pub(crate) fn object(&self, refusal: Refusal) -> Result<(), End> {
+    pub(crate) fn refuse_if_enforced(&self, refusal: Refusal) -> Result<(), SqlSessionEnd> {
         if self.claims.is_enforced() {
             return Err(refusal.into());
         }
         if self.rule().is_some() {
             self.decisions().count_refused(refusal.reason, true);
-            self.tell(&refusal, true);
+            self.report_refusal(&refusal, true);
         }
         Ok(())
     }
 
     /// Whether the session would be under other fences or have other tokens if `login` were its login.
     #[must_use]
-    pub fn would_change(&self, login: &Login) -> bool {
+    pub fn would_change(&self, login: &DatabaseLogin) -> bool {
         let (old, new) = (&self.claims, self.claims_of(login));
         match (old.is_enforced(), new.is_enforced()) {
             (true, true) => old.verdict() != new.verdict() || fences(old).ne(fences(&new)),
@@ -294,12 +297,12 @@ impl<'k, D: Dialect> Holder<'k, D> {
 
     fn judge(&mut self) {
         (self.claims, self.watch) = (Arc::new(self.claims_of(&self.login)), None);
-        self.look_for_unread_token();
-        let said = |label| match self.login.said(label, self.rule()) {
-            FieldValue::Once(text) => Some(text),
-            FieldValue::Nothing | FieldValue::Twice => None,
+        self.check_for_unread_token();
+        let said = |label| match self.login.label_value(label, self.rule()) {
+            RawFieldValue::Once(text) => Some(text),
+            RawFieldValue::Nothing | RawFieldValue::Twice => None,
         };
-        let mut stated = Stated::of(said(Label::Holder), said(Label::Lock));
+        let mut stated = RawStatement::of(said(LoginLabel::Holder), said(LoginLabel::Lock));
         let account = self.rule().map(|rule| rule.user_for_server(&self.login));
         stated.set_login(account.as_ref().unwrap_or(&self.login.user));
         self.stated = self.serving.core.stated.shared(stated);
@@ -310,8 +313,8 @@ impl<'k, D: Dialect> Holder<'k, D> {
         }
     }
 
-    fn claims_of(&self, login: &Login) -> Claims {
-        let mut claims = Claims::default();
+    fn claims_of(&self, login: &DatabaseLogin) -> RequestClaims {
+        let mut claims = RequestClaims::default();
         self.gate()
             .settings
             .rules
@@ -323,14 +326,14 @@ impl<'k, D: Dialect> Holder<'k, D> {
 
     /// Why the session's next statement would be refused. Nothing is raised.
     #[must_use]
-    pub fn look(&self) -> Option<Refusal> {
+    pub fn check_tokens(&self) -> Option<Refusal> {
         match self.claims.verdict() {
             Verdict::Pass | Verdict::Observe => None,
-            Verdict::Refuse(objection) => Some(Refusal::objected(objection, &self.claims)),
+            Verdict::Refuse(objection) => Some(Refusal::from_objection(objection, &self.claims)),
             Verdict::Compare => {
-                let asks = asks_of(&self.claims);
-                let refused = self.keeper.look(&asks)?;
-                Some(Refusal::refused(refused, &asks, self.keeper))
+                let resource_claims = resource_claims_of(&self.claims);
+                let refused = self.keeper.check_claims(&resource_claims)?;
+                Some(Refusal::refused(refused, &resource_claims, self.keeper))
             }
         }
     }
@@ -345,16 +348,16 @@ impl<'k, D: Dialect> Holder<'k, D> {
             && let Some(rule) = self.rule()
         {
             let fault = match self.claims.has_foreign_read() {
-                true => Fault::Unreadable(
+                true => ObjectionKind::Unreadable(
                     Reason::WrongLock,
                     "the session doesn't hold the lock of its resource, and did not start as read-only",
                 ),
-                false => Fault::Unreadable(
+                false => ObjectionKind::Unreadable(
                     Reason::MissingToken,
                     "the session has no token, and did not start as read-only",
                 ),
             };
-            let objection = Objection::new(fault, Some(rule));
+            let objection = RuleObjection::new(fault, Some(rule));
             Arc::make_mut(&mut self.claims).object(objection);
         }
     }
@@ -363,7 +366,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
     /// ends the session. `is_at_rest` says that the session is idle and outside a transaction.
     pub(super) fn poll_overtaken(&mut self, cx: &mut Context<'_>, is_at_rest: bool) -> Poll<Refusal> {
         if is_at_rest == self.busy.is_some() {
-            self.busy = (!is_at_rest).then(|| self.keeper.work.busy(Work::Transaction));
+            self.busy = (!is_at_rest).then(|| self.keeper.work.busy(WorkKind::Transaction));
         }
         if self.open.poll_outdated(cx).is_ready() {
             return Poll::Ready(Refusal::new(Reason::Draining, OUTDATED));
@@ -372,16 +375,19 @@ impl<'k, D: Dialect> Holder<'k, D> {
             return Poll::Pending;
         };
         self.watch = None;
-        let passes = self.claims.all().all(|claim| claim.missing == Missing::Pass);
+        let passes = self
+            .claims
+            .all()
+            .all(|claim| claim.missing == MissingTokenPolicy::Pass);
         match cut {
             // Its next statement waits for the raise, and then passes.
-            Cut::Fenced { .. } if passes && is_at_rest => Poll::Pending,
+            FlightCut::Fenced { .. } if passes && is_at_rest => Poll::Pending,
             cut => Poll::Ready(self.cut(cut)),
         }
     }
 
-    pub(super) fn cut(&self, cut: Cut) -> Refusal {
-        Refusal::cut(cut, &asks_of(&self.claims), self.keeper)
+    pub(super) fn cut(&self, cut: FlightCut) -> Refusal {
+        Refusal::cut(cut, &resource_claims_of(&self.claims), self.keeper)
     }
 
     /// Whether the session was admitted with its present tokens.
@@ -397,14 +403,14 @@ impl<'k, D: Dialect> Holder<'k, D> {
 
     /// The same without the count.
     pub(super) fn refuse_uncounted(&self, refusal: &Refusal) -> String {
-        self.tell(refusal, false);
+        self.report_refusal(refusal, false);
         text_for_client(refusal)
     }
 
-    fn tell(&self, refusal: &Refusal, observed: bool) {
-        let Login { database, user, .. } = &*self.login;
+    fn report_refusal(&self, refusal: &Refusal, observed: bool) {
+        let DatabaseLogin { database, user, .. } = &*self.login;
         let subject = (!user.is_empty()).then(|| format!("database={database} user={user}"));
-        let event = events::Refusal {
+        let event = events::RefusalDetails {
             subject: subject.as_deref(),
             rule: self.rule().map(|rule| &*rule.name),
             observed,
@@ -413,16 +419,16 @@ impl<'k, D: Dialect> Holder<'k, D> {
         };
         self.gate()
             .count_kind_of_refusal(self.subject(), self.claims.rule(), true, &event);
-        let write = refusal.is_of_a_write(&self.claims);
+        let write = refusal.concerns_write(&self.claims);
         admission::report(&self.gate().metrics, self.keeper, &self.stated, write, event);
     }
 
-    fn decisions(&self) -> &Decisions {
+    fn decisions(&self) -> &DecisionCounters {
         self.gate().decisions(self.claims.rule())
     }
 
-    fn sender(&self) -> Sender<'_> {
-        Sender {
+    fn sender(&self) -> ClientIdentity<'_> {
+        ClientIdentity {
             ip: self.origin.peer(),
             cert: self.cert.as_deref(),
         }
@@ -435,13 +441,19 @@ pub(super) fn text_for_client(refusal: &Refusal) -> String {
 }
 
 /// The resources whose marks a session is compared with, each with what the session presents.
-fn fences(claims: &Claims) -> impl Iterator<Item = (&str, Claim)> {
-    claims.enforced().map(ask).map(|ask| (ask.name, ask.claim))
+fn fences(claims: &RequestClaims) -> impl Iterator<Item = (&str, Claim)> {
+    claims
+        .enforced()
+        .map(resource_claim)
+        .map(|resource_claim| (resource_claim.name, resource_claim.claim))
 }
 
 /// The same at a listener that only observes.
-fn observed(claims: &Claims) -> impl Iterator<Item = (&str, Claim)> {
-    claims.all().map(ask).map(|ask| (ask.name, ask.claim))
+fn observed(claims: &RequestClaims) -> impl Iterator<Item = (&str, Claim)> {
+    claims
+        .all()
+        .map(resource_claim)
+        .map(|resource_claim| (resource_claim.name, resource_claim.claim))
 }
 
 const PROXY_MAX: usize = 64 * 1024;

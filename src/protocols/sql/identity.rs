@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::latest::Latest;
+use super::latest::LastValueCache;
 
 /// Who a session is. As JSON, it is the identity in the record of sessions.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Identity {
+pub(crate) struct SqlSessionId {
     pub format: u32,
     /// The server, as `upstream.url` names it.
     pub server: String,
@@ -39,9 +39,9 @@ pub(crate) struct Identity {
     pub remote_parts: Vec<String>,
 }
 
-impl Identity {
+impl SqlSessionId {
     /// Whether both sessions are at the same run of the same server.
-    pub fn has_server_of(&self, other: &Identity) -> bool {
+    pub fn has_server_of(&self, other: &SqlSessionId) -> bool {
         let instances = self.instance.as_ref().zip(other.instance.as_ref());
         self.run == other.run && instances.is_none_or(|(own, other)| own == other)
     }
@@ -49,26 +49,29 @@ impl Identity {
 
 /// The identity of an open session. The sessions of a pool differ only in `id` and `start`, and share the rest.
 #[derive(Clone, Debug)]
-pub(crate) struct OwnIdentity {
+pub(crate) struct OwnSessionId {
     id: u64,
     start: Box<str>,
-    rest: Arc<Identity>,
+    rest: Arc<SqlSessionId>,
 }
 
-impl OwnIdentity {
-    pub(super) fn new(mut identity: Identity, latest: &Latest<Arc<Identity>>) -> OwnIdentity {
-        OwnIdentity {
+impl OwnSessionId {
+    pub(super) fn new(
+        mut identity: SqlSessionId,
+        latest: &LastValueCache<Arc<SqlSessionId>>,
+    ) -> OwnSessionId {
+        OwnSessionId {
             id: take(&mut identity.id),
             start: take(&mut identity.start).into(),
             rest: latest.shared(identity),
         }
     }
 
-    pub fn whole(&self) -> Identity {
-        Identity {
+    pub fn whole(&self) -> SqlSessionId {
+        SqlSessionId {
             id: self.id,
             start: self.start.to_string(),
-            ..Identity::clone(&self.rest)
+            ..SqlSessionId::clone(&self.rest)
         }
     }
 }
@@ -77,14 +80,14 @@ impl OwnIdentity {
 #[derive(Debug, Default)]
 pub(crate) struct ProofState {
     /// Who the session is, or why that is unknown. `None` if the gate has not asked.
-    pub own: Option<Result<OwnIdentity, Arc<str>>>,
+    pub own: Option<Result<OwnSessionId, Arc<str>>>,
     /// The registry's count of cases at the session's last look.
     pub seen: u64,
 }
 
 /// What a session knows of the work that it gives to another process or server.
 #[derive(Debug, Default)]
-pub(super) struct Remote {
+pub(super) struct RemoteWork {
     pub parts: Vec<String>,
     /// A statement has named a function that detaches work. It may be prepared, so all later ones count too.
     pub detaches: bool,
@@ -94,16 +97,16 @@ pub(super) struct Remote {
 mod tests {
     use std::sync::Arc;
 
-    use super::{Identity, Latest, OwnIdentity};
+    use super::{LastValueCache, OwnSessionId, SqlSessionId};
 
     #[test]
     fn sessions_share_only_what_is_equal_and_keep_their_whole_identities() {
-        let latest = Latest::default();
+        let latest = LastValueCache::default();
         let identities = [("run", 1, "10.5"), ("run", 2, "11.5"), ("next run", 2, "11.5")]
-            .map(|(run, id, start)| Identity::new(run.into(), id, start.into()).in_database("shop"));
+            .map(|(run, id, start)| SqlSessionId::new(run.into(), id, start.into()).in_database("shop"));
         let own = identities
             .clone()
-            .map(|identity| OwnIdentity::new(identity, &latest));
+            .map(|identity| OwnSessionId::new(identity, &latest));
         assert!(Arc::ptr_eq(&own[0].rest, &own[1].rest));
         assert_eq!(own.map(|own| own.whole()), identities);
     }

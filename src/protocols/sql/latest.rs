@@ -6,9 +6,9 @@ use parking_lot::Mutex;
 
 /// The value of the latest session. A clone of `T` must share its memory.
 #[derive(Debug, Default)]
-pub(super) struct Latest<T>(Mutex<T>);
+pub(super) struct LastValueCache<T>(Mutex<T>);
 
-impl<T: Clone + PartialEq> Latest<T> {
+impl<T: Clone + PartialEq> LastValueCache<T> {
     /// Replaces `value` by the latest one if they are equal. Otherwise it becomes the latest one.
     pub(super) fn share(&self, value: &mut T) {
         let mut latest = self.0.lock();
@@ -19,8 +19,8 @@ impl<T: Clone + PartialEq> Latest<T> {
     }
 }
 
-impl<T: PartialEq> Latest<Arc<T>> {
-    /// As [`Latest::share`], without an allocation if the value is the latest one.
+impl<T: PartialEq> LastValueCache<Arc<T>> {
+    /// As [`LastValueCache::share`], without an allocation if the value is the latest one.
     pub(super) fn shared(&self, value: T) -> Arc<T> {
         let mut latest = self.0.lock();
         if **latest != value {
@@ -34,11 +34,11 @@ impl<T: PartialEq> Latest<Arc<T>> {
 mod tests {
     use std::sync::Arc;
 
-    use super::Latest;
+    use super::LastValueCache;
 
     #[test]
     fn only_equal_values_share_their_memory() {
-        let latest = Latest::<Arc<&str>>::default();
+        let latest = LastValueCache::<Arc<&str>>::default();
         let [first, second, other] = ["pool", "pool", "other"].map(|value| latest.shared(value));
         assert!(Arc::ptr_eq(&first, &second));
         assert_eq!([*first, *other], ["pool", "other"]);

@@ -1,4 +1,4 @@
-//! What the gates for PostgreSQL and MySQL share. Each of them is a [`Dialect`]: it logs a client in, and
+//! What the gates for PostgreSQL and MySQL share. Each of them is a [`DatabaseDialect`]: it logs a client in, and
 //! knows how to stop a statement.
 //!
 //! After the login, `session.rs` relays the messages. A session has a flight only while the server works for
@@ -7,24 +7,24 @@
 //! `proof/` ends the sessions whose answers are lost.
 
 mod cancelling;
+mod connections;
 mod effect;
 mod ending;
 mod explain;
+mod final_responses;
 mod harmless;
 mod holder;
 mod identity;
-mod last_answers;
+mod kill_rights;
 mod latest;
-mod link;
 pub mod mysql;
 mod names;
 mod patterns;
 pub mod postgres;
 pub(crate) mod proof;
-mod reach;
-pub(crate) mod room;
 mod session;
 mod settings;
+pub(crate) mod spare;
 pub(crate) mod transaction;
 
 use std::fmt::Debug;
@@ -36,29 +36,33 @@ use std::sync::{Arc, OnceLock};
 use futures_util::future::BoxFuture;
 use tokio::net::TcpStream;
 
-pub use self::holder::Holder;
-use self::holder::Keepers;
-use self::identity::Identity;
-use self::latest::Latest;
-pub use self::link::{ClientLink, End, Link, read_server, send_server};
+pub use self::connections::{ClientServerLink, SqlClientConn, SqlSessionEnd, read_server, send_server};
+use self::holder::KeeperChain;
+pub use self::holder::SqlHolder;
+use self::identity::SqlSessionId;
+pub(crate) use self::kill_rights::KillRights;
+use self::latest::LastValueCache;
 pub(crate) use self::names::{SessionNames, check_login, not_read, shown};
-pub(crate) use self::reach::Reach;
-pub use self::session::Screened;
-pub(crate) use self::session::Session;
-pub use self::settings::{RuleKeys, ServerKeys, SessionKeys, Settings, check};
-use crate::base::Idle;
-use crate::config::{Configured, Listener, Reader, Section};
-use crate::decide::proof::{Case, Finding};
-use crate::decide::rules::database::{DatabaseRules, Login};
-use crate::decide::rules::verdict::Claims;
-use crate::gate::upstream::{self, Amiss, Conn, Guide, OwnLogin, Pool, Search};
-use crate::gate::{Asked, CurrentGate, Gate, Protocol};
+pub use self::session::ScreenResult;
+pub(crate) use self::session::SqlSession;
+pub use self::settings::{SqlRuleKeys, SqlServerKeys, SqlSessionKeys, SqlSettings, check};
+use crate::base::IdleFlag;
+use crate::config::{CheckedListener, ConfigReader, ConfigSection, ListenerConfig};
+use crate::decide::proof::{OrphanedSession, ProbeFinding};
+use crate::decide::rules::database::{DatabaseLogin, DatabaseRules};
+use crate::decide::rules::verdict::RequestClaims;
+use crate::gate::upstream::{
+    self, OwnLoginStatus, PrimarySearch, SearchHandle, UpstreamConn, UpstreamPool, UpstreamProbeError,
+};
+use crate::gate::{CurrentGate, ExplainQuery, Gate, Protocol};
 use crate::marks::keeper::Flight;
-use crate::observe::statement::Stated;
-use crate::wire::conversation::{Conversation, Upcoming};
+use crate::observe::statement::RawStatement;
+#[doc(hidden)]
+pub use crate::released::names::protocols::sql::*;
+use crate::wire::conversation::{ClientInput, SqlConversation};
 
 /// The protocol of one kind of database. A value is what the dialect remembers of one session.
-pub trait Dialect: Debug + Send + Sync + Sized + 'static {
+pub trait DatabaseDialect: Debug + Send + Sync + Sized + 'static {
     /// See [`Protocol::WORD`].
     const WORD: &'static str;
     /// See [`Protocol::ABOUT`].
@@ -68,18 +72,21 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
     const HAS_OUTAGE_ERRORS: bool = true;
 
     /// The keys of a listener.
-    type Keys: Section;
+    type Keys: ConfigSection;
     /// The settings that only this dialect has.
     type Options: Debug + Send + Sync;
     /// Follows the messages of a session.
-    type Conversation: Conversation;
+    type Conversation: SqlConversation;
 
     /// See [`Protocol::check`].
-    fn check(reader: &mut Reader, keys: Self::Keys) -> Option<Configured<Settings<Self::Options>>>;
+    fn check(
+        reader: &mut ConfigReader,
+        keys: Self::Keys,
+    ) -> Option<CheckedListener<SqlSettings<Self::Options>>>;
 
     /// See [`Protocol::search`].
     #[doc(hidden)]
-    fn search(_guide: Guide, _options: &Self::Options) -> Option<Search> {
+    fn search(_guide: SearchHandle, _options: &Self::Options) -> Option<PrimarySearch> {
         None
     }
 
@@ -97,7 +104,7 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
 
     /// The name of that user, and what it can end.
     #[doc(hidden)]
-    fn own_user(_options: &Self::Options) -> Option<(&str, &Reach)> {
+    fn own_user(_options: &Self::Options) -> Option<(&str, &KillRights)> {
         None
     }
 
@@ -112,45 +119,45 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
     #[doc(hidden)]
     fn remote_parts(
         &self,
-        _server: &mut Conn,
-        _answer_len: usize,
+        _server: &mut UpstreamConn,
+        _response_len: usize,
         _conversation: &Self::Conversation,
-    ) -> impl Future<Output = Result<Vec<String>, End>> + Send {
+    ) -> impl Future<Output = Result<Vec<String>, SqlSessionEnd>> + Send {
         async { Ok(Vec::new()) }
     }
 
     /// See [`Protocol::prove`].
     #[doc(hidden)]
     fn prove(
-        _gate: &Gate<Database<Self>>,
-        _cases: &[Arc<Case>],
-    ) -> impl Future<Output = Vec<Finding>> + Send {
+        _gate: &Gate<SqlProtocol<Self>>,
+        _orphans: &[Arc<OrphanedSession>],
+    ) -> impl Future<Output = Vec<ProbeFinding>> + Send {
         async { Vec::new() }
     }
 
     /// See [`Protocol::try_login`].
     #[doc(hidden)]
-    fn try_login(_gate: &Gate<Database<Self>>) -> impl Future<Output = OwnLogin> + Send {
-        async { OwnLogin::Absent }
+    fn try_login(_gate: &Gate<SqlProtocol<Self>>) -> impl Future<Output = OwnLoginStatus> + Send {
+        async { OwnLoginStatus::Absent }
     }
 
     /// Admits a session that is outside a transaction, and whose tokens may be new.
     #[doc(hidden)]
     fn admit_anew<'k>(
-        session: &mut Session<'k, Self>,
-    ) -> impl Future<Output = Result<Flight<'k>, End>> + Send {
+        session: &mut SqlSession<'k, Self>,
+    ) -> impl Future<Output = Result<Flight<'k>, SqlSessionEnd>> + Send {
         session.holder.admit(&session.link.client.stream)
     }
 
     /// Relays the login, and admits the session. `None` if the connection has ended.
     fn log_in(
-        holder: &mut Holder<'_, Self>,
-        client: ClientLink,
-    ) -> impl Future<Output = Option<(Self, Link<Self::Conversation>)>> + Send;
+        holder: &mut SqlHolder<'_, Self>,
+        client: SqlClientConn,
+    ) -> impl Future<Output = Option<(Self, ClientServerLink<Self::Conversation>)>> + Send;
 
     /// Relays until the session has to end.
     #[doc(hidden)]
-    fn relay(session: &mut Session<'_, Self>) -> impl Future<Output = End> + Send {
+    fn relay(session: &mut SqlSession<'_, Self>) -> impl Future<Output = SqlSessionEnd> + Send {
         session.run()
     }
 
@@ -165,19 +172,23 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
     /// The bytes set a token or a resource in a way that the gate would ignore.
     fn screen(
         &mut self,
-        _holder: &mut Holder<'_, Self>,
-        _link: &Link<Self::Conversation>,
+        _holder: &mut SqlHolder<'_, Self>,
+        _link: &ClientServerLink<Self::Conversation>,
         _len: usize,
         _is_fenced: bool,
-    ) -> Result<Screened, End> {
-        Ok(Screened::Fenced)
+    ) -> Result<ScreenResult, SqlSessionEnd> {
+        Ok(ScreenResult::Fenced)
     }
 
-    /// For bytes that are [`Upcoming::Early`]: a whole message, if it may go behind those that the server works on. It
+    /// For bytes that are [`ClientInput::Early`]: a whole message, if it may go behind those that the server works on. It
     /// must leave the session's tokens and its transaction as they are.
     #[doc(hidden)]
-    fn send_ahead(&mut self, _holder: &Holder<'_, Self>, _link: &Link<Self::Conversation>) -> Upcoming {
-        Upcoming::Early
+    fn send_ahead(
+        &mut self,
+        _holder: &SqlHolder<'_, Self>,
+        _link: &ClientServerLink<Self::Conversation>,
+    ) -> ClientInput {
+        ClientInput::Early
     }
 
     /// Whether the message that begins with `piece` could take effect behind earlier ones that the server still works on.
@@ -188,20 +199,20 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
 
     /// This piece goes to the server. The conversation has not noted it yet.
     #[doc(hidden)]
-    fn note_sent(&mut self, _piece: &[u8], _conversation: &Self::Conversation) {}
+    fn record_sent(&mut self, _piece: &[u8], _conversation: &Self::Conversation) {}
 
     /// Handles the client's next `len` bytes: a message that may change the session's token or resource.
     /// Nothing is in flight meanwhile.
     fn handle(
         &mut self,
-        holder: &mut Holder<'_, Self>,
-        link: &mut Link<Self::Conversation>,
+        holder: &mut SqlHolder<'_, Self>,
+        link: &mut ClientServerLink<Self::Conversation>,
         len: usize,
-    ) -> impl Future<Output = Result<(), End>> + Send;
+    ) -> impl Future<Output = Result<(), SqlSessionEnd>> + Send;
 
     /// Asks the server to stop the session's present statement. Safety doesn't depend on its success.
     /// `is_lost` says that the session's connection broke, so the server may be another one by now.
-    fn cancel(&self, gate: &Gate<Database<Self>>, is_lost: bool) -> impl Future<Output = ()> + Send;
+    fn cancel(&self, gate: &Gate<SqlProtocol<Self>>, is_lost: bool) -> impl Future<Output = ()> + Send;
 
     /// Waits until the server has acted on the requests to cancel that are on their way. A pooler must not get the
     /// session's end before that.
@@ -209,7 +220,7 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
         async {}
     }
 
-    /// Whether [`Dialect::cancel`] still waits for a connection on which it can ask the server.
+    /// Whether [`DatabaseDialect::cancel`] still waits for a connection on which it can ask the server.
     fn is_cancel_deferred(&self) -> bool {
         false
     }
@@ -217,43 +228,43 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
 
 /// The gate for the databases of a dialect.
 #[derive(Debug)]
-pub struct Database<D>(PhantomData<D>);
+pub struct SqlProtocol<D>(PhantomData<D>);
 
 /// What one core keeps for one gate.
 #[derive(Debug)]
-pub struct Core {
-    pool: Pool,
-    /// See `room.rs`.
-    spare: Pool,
+pub struct SqlCore {
+    pool: UpstreamPool,
+    /// See `spare.rs`.
+    spare: UpstreamPool,
     /// `upstream`, as the records of sessions name it.
     upstream: Arc<str>,
-    names: Latest<SessionNames>,
-    login: Latest<Arc<Login>>,
-    claims: Latest<Arc<Claims>>,
-    identity: Latest<Arc<Identity>>,
-    stated: Latest<Arc<Stated>>,
-    why_no_identity: Latest<Arc<str>>,
+    names: LastValueCache<SessionNames>,
+    login: LastValueCache<Arc<DatabaseLogin>>,
+    claims: LastValueCache<Arc<RequestClaims>>,
+    identity: LastValueCache<Arc<SqlSessionId>>,
+    stated: LastValueCache<Arc<RawStatement>>,
+    why_no_identity: LastValueCache<Arc<str>>,
     /// The log has said why a session has no identity.
-    has_told_no_proof: AtomicBool,
+    has_logged_no_proof: AtomicBool,
     /// The log has said that work can outlive a session.
-    has_told_gap: AtomicBool,
+    has_logged_gap: AtomicBool,
     /// The log has said that requests don't go ahead of their answers.
-    has_told_slow_batches: AtomicBool,
+    has_logged_slow_batches: AtomicBool,
     /// For each rule: see `proof/ahead.rs`.
     has_only_account: OnceLock<Box<[OnceLock<bool>]>>,
 }
 
-impl<D: Dialect> Protocol for Database<D> {
+impl<D: DatabaseDialect> Protocol for SqlProtocol<D> {
     const WORD: &'static str = D::WORD;
     const ABOUT: &'static str = D::ABOUT;
     const FAILS_OVER: bool = true;
 
     type Keys = D::Keys;
-    type Settings = Settings<D::Options>;
+    type Settings = SqlSettings<D::Options>;
     type Rules = DatabaseRules;
-    type Core = Core;
+    type Core = SqlCore;
 
-    fn check(reader: &mut Reader, keys: D::Keys) -> Option<Configured<Self::Settings>> {
+    fn check(reader: &mut ConfigReader, keys: D::Keys) -> Option<CheckedListener<Self::Settings>> {
         D::check(reader, keys)
     }
 
@@ -265,24 +276,28 @@ impl<D: Dialect> Protocol for Database<D> {
         settings.limits.max_waiting
     }
 
-    fn explain(listener: &Listener, settings: &Self::Settings, asked: &Asked) -> Result<String, String> {
+    fn explain(
+        listener: &ListenerConfig,
+        settings: &Self::Settings,
+        asked: &ExplainQuery,
+    ) -> Result<String, String> {
         explain::explain(listener, &settings.rules, asked)
     }
 
-    fn core(gate: &Gate<Self>) -> Core {
-        Core {
+    fn core(gate: &Gate<Self>) -> SqlCore {
+        SqlCore {
             pool: gate.pool().without_tls(),
             spare: gate.pool().without_tls().into_spare(),
             upstream: gate.listener.upstream.to_string().into(),
-            names: Latest::default(),
-            login: Latest::default(),
-            claims: Latest::default(),
-            identity: Latest::default(),
-            stated: Latest::default(),
-            why_no_identity: Latest::default(),
-            has_told_no_proof: AtomicBool::new(false),
-            has_told_gap: AtomicBool::new(false),
-            has_told_slow_batches: AtomicBool::new(false),
+            names: LastValueCache::default(),
+            login: LastValueCache::default(),
+            claims: LastValueCache::default(),
+            identity: LastValueCache::default(),
+            stated: LastValueCache::default(),
+            why_no_identity: LastValueCache::default(),
+            has_logged_no_proof: AtomicBool::new(false),
+            has_logged_gap: AtomicBool::new(false),
+            has_logged_slow_batches: AtomicBool::new(false),
             has_only_account: OnceLock::new(),
         }
     }
@@ -292,15 +307,15 @@ impl<D: Dialect> Protocol for Database<D> {
         new.listener.upstream.takes_sessions_of(&gate.listener.upstream)
     }
 
-    async fn probe(gate: &Gate<Self>) -> Result<(), Amiss> {
+    async fn probe(gate: &Gate<Self>) -> Result<(), UpstreamProbeError> {
         upstream::probe(&gate.primary().await?.without_tls()).await
     }
 
-    fn try_login(gate: &Gate<Self>) -> impl Future<Output = OwnLogin> + Send {
+    fn try_login(gate: &Gate<Self>) -> impl Future<Output = OwnLoginStatus> + Send {
         D::try_login(gate)
     }
 
-    fn search(guide: Guide, settings: &Self::Settings) -> Option<Search> {
+    fn search(guide: SearchHandle, settings: &Self::Settings) -> Option<PrimarySearch> {
         D::search(guide, &settings.options)
     }
 
@@ -312,18 +327,26 @@ impl<D: Dialect> Protocol for Database<D> {
         D::records_sessions(&settings.options) && D::has_user(&settings.options)
     }
 
-    fn prove(gate: &Gate<Self>, cases: &[Arc<Case>]) -> impl Future<Output = Vec<Finding>> + Send {
-        D::prove(gate, cases)
+    fn prove(
+        gate: &Gate<Self>,
+        orphans: &[Arc<OrphanedSession>],
+    ) -> impl Future<Output = Vec<ProbeFinding>> + Send {
+        D::prove(gate, orphans)
     }
 
-    async fn serve(current_gate: CurrentGate<Self>, socket: TcpStream, peer: SocketAddr, idle: Arc<Idle>) {
+    async fn serve(
+        current_gate: CurrentGate<Self>,
+        socket: TcpStream,
+        peer: SocketAddr,
+        idle: Arc<IdleFlag>,
+    ) {
         // Nothing is in flight during the login: a stop may end the connection at any moment.
-        idle.rest();
-        let keepers = Keepers::new(current_gate.get().gate.current_keeper.get());
+        idle.set_idle();
+        let keepers = KeeperChain::new(current_gate.get().gate.current_keeper.get());
         let Some(mut session) = boxed(|| log_in::<D>(current_gate, &keepers, socket, peer)).await else {
             return;
         };
-        if !idle.wake() {
+        if !idle.begin_request() {
             return;
         }
         let end = D::relay(&mut session).await;
@@ -339,14 +362,14 @@ fn boxed<'a, F: Future + Send + 'a>(make: impl FnOnce() -> F) -> BoxFuture<'a, F
 }
 
 /// The caller boxes this, so that an open session keeps no memory of its login. `None` if the connection has ended.
-async fn log_in<D: Dialect>(
-    current_gate: CurrentGate<Database<D>>,
-    keepers: &Keepers,
+async fn log_in<D: DatabaseDialect>(
+    current_gate: CurrentGate<SqlProtocol<D>>,
+    keepers: &KeeperChain,
     socket: TcpStream,
     peer: SocketAddr,
-) -> Option<Session<'_, D>> {
-    let mut holder = Holder::new(current_gate, keepers, peer);
+) -> Option<SqlSession<'_, D>> {
+    let mut holder = SqlHolder::new(current_gate, keepers, peer);
     let client = holder.accept(socket).await?;
     let (dialect, link) = D::log_in(&mut holder, client).await?;
-    Some(Session::new(dialect, holder, link))
+    Some(SqlSession::new(dialect, holder, link))
 }

@@ -3,15 +3,15 @@
 
 use std::sync::{Arc, Weak};
 
-use super::Dialect;
+use super::DatabaseDialect;
+use super::connections::SqlSessionEnd;
 use super::harmless::listed;
-use super::holder::Holder;
-use super::link::End;
+use super::holder::SqlHolder;
 use crate::base::Reason;
-use crate::decide::rules::database::{DatabaseRule, DatabaseRules, Label, Login, LoginSource};
+use crate::decide::rules::database::{DatabaseLogin, DatabaseRule, DatabaseRules, LoginLabel, LoginSource};
 use crate::gate::admission::Refusal;
-use crate::wire::sql::Names;
-use crate::wire::steps::Listed;
+use crate::wire::sql::ReservedNames;
+use crate::wire::steps::HarmlessStatements;
 
 /// The gate's names for one session. A reload or another login can change them.
 #[derive(Clone, Debug, Default)]
@@ -20,9 +20,9 @@ pub(crate) struct SessionNames(Arc<RuleNames>);
 /// What the sessions of one rule share.
 #[derive(Debug, Default)]
 struct RuleNames {
-    names: Names,
+    names: ReservedNames,
     /// The statements that the session's rule has listed as harmless.
-    harmless: Listed,
+    harmless: HarmlessStatements,
     /// The usual name of the token in the session's protocol.
     reserved: &'static str,
     rules: Weak<DatabaseRules>,
@@ -39,13 +39,13 @@ impl PartialEq for SessionNames {
 }
 
 impl SessionNames {
-    pub fn new<D: Dialect>(holder: &Holder<'_, D>, reserved: &'static str) -> SessionNames {
+    pub fn new<D: DatabaseDialect>(holder: &SqlHolder<'_, D>, reserved: &'static str) -> SessionNames {
         let rules = &holder.gate().settings.rules;
         let own = holder.rule().into_iter().flat_map(DatabaseRule::settings);
         let of_others = rules.samples().flat_map(DatabaseRule::settings);
         let names = own.chain(of_others.filter(|(name, source)| has_one_purpose(rules, name, source)));
         let usual = usual_names::<D>(holder.is_per_transaction()).iter().copied();
-        let names = Names::new(names.map(|(name, _)| name).chain([reserved]).chain(usual));
+        let names = ReservedNames::new(names.map(|(name, _)| name).chain([reserved]).chain(usual));
         let harmless = holder
             .rule()
             .and_then(|rule| rules.former.harmless.get(rule.index));
@@ -61,7 +61,7 @@ impl SessionNames {
     }
 
     /// The names under the session's present rules.
-    pub fn of<D: Dialect>(&mut self, holder: &Holder<'_, D>) -> &Names {
+    pub fn of<D: DatabaseDialect>(&mut self, holder: &SqlHolder<'_, D>) -> &ReservedNames {
         let is_same = self.0.rules.as_ptr() == Arc::as_ptr(&holder.gate().settings.rules)
             && self.0.rule == holder.rule().map(|rule| rule.index);
         if !is_same {
@@ -71,7 +71,10 @@ impl SessionNames {
     }
 
     /// The same with the rule's harmless statements.
-    pub fn with_harmless<D: Dialect>(&mut self, holder: &Holder<'_, D>) -> (&Names, &Listed) {
+    pub fn with_harmless<D: DatabaseDialect>(
+        &mut self,
+        holder: &SqlHolder<'_, D>,
+    ) -> (&ReservedNames, &HarmlessStatements) {
         self.of(holder);
         (&self.0.names, &self.0.harmless)
     }
@@ -79,7 +82,10 @@ impl SessionNames {
 
 /// Refuses a login with one of the gate's names that its rule doesn't read. The login may repeat its token under
 /// such a name, as a client does that can fall under several rules.
-pub(crate) fn check_login<D: Dialect>(holder: &Holder<'_, D>, reserved: &'static str) -> Result<(), End> {
+pub(crate) fn check_login<D: DatabaseDialect>(
+    holder: &SqlHolder<'_, D>,
+    reserved: &'static str,
+) -> Result<(), SqlSessionEnd> {
     holder.check_scope()?;
     let Some(rule) = holder.rule().filter(|rule| !rule.fences.is_empty()) else {
         return Ok(());
@@ -91,7 +97,7 @@ pub(crate) fn check_login<D: Dialect>(holder: &Holder<'_, D>, reserved: &'static
             .any(|(read, _)| name.eq_ignore_ascii_case(read.as_bytes()))
     };
     let is_other_token = |value: &[u8]| {
-        holder.would_change(&Login {
+        holder.would_change(&DatabaseLogin {
             renewed: Some(value.to_vec()),
             ..login.clone()
         })
@@ -99,10 +105,10 @@ pub(crate) fn check_login<D: Dialect>(holder: &Holder<'_, D>, reserved: &'static
     let mut unread = login
         .settings
         .iter()
-        .filter(|(name, _)| names.has(name) && !is_read(name) && Label::named(name).is_none());
+        .filter(|(name, _)| names.has(name) && !is_read(name) && LoginLabel::named(name).is_none());
     match unread.find(|(_, value)| is_other_token(value)) {
-        Some((name, _)) if holder.has_token() => holder.object(not_read(Some(rule), name)),
-        Some((name, _)) => holder.object(Refusal {
+        Some((name, _)) if holder.has_token() => holder.refuse_if_enforced(not_read(Some(rule), name)),
+        Some((name, _)) => holder.refuse_if_enforced(Refusal {
             reason: Reason::MissingToken,
             ..not_read(Some(rule), name)
         }),
@@ -134,7 +140,7 @@ pub(crate) fn shown(name: &[u8]) -> String {
 }
 
 /// The gate's names beside the token's, as far as they don't begin with `fencegate.`.
-fn usual_names<D: Dialect>(is_per_transaction: bool) -> &'static [&'static str] {
+fn usual_names<D: DatabaseDialect>(is_per_transaction: bool) -> &'static [&'static str] {
     match (D::WORD, is_per_transaction) {
         ("mysql", true) => &[
             "fencing_resource",

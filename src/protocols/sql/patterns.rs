@@ -1,30 +1,33 @@
 //! How a rule's `match` names databases and users.
 
-use crate::config::{Item, Kind, Lint, Linted, OneOrMore, Reader, Scalar, Shape, Text};
+use crate::config::{
+    ConfigItem, ConfigReader, Lint, Linted, OneOrMore, ScalarKind, Text, ValueKind, ValueShape,
+};
 use crate::decide::rules::database::DatabaseRule;
-use crate::decide::rules::{Syntax, warning_about_glob};
+use crate::decide::rules::{PatternKind, warning_about_glob};
 
 /// One pattern or a list, in the form of [`DatabaseRule::database`].
 #[derive(Clone, Copy, Debug)]
-pub struct Databases;
+pub struct DatabasePatterns;
 
-impl Kind for Databases {
+impl ValueKind for DatabasePatterns {
     type Value = String;
 
-    fn shape() -> Shape {
-        OneOrMore::<Linted<NamePattern>>::shape()
+    fn shape() -> ValueShape {
+        OneOrMore::<Linted<NamePatternText>>::shape()
     }
 
-    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<String> {
-        OneOrMore::<Linted<NamePattern>>::read(reader, item).map(|patterns| DatabaseRule::any_of(&patterns))
+    fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<String> {
+        OneOrMore::<Linted<NamePatternText>>::read(reader, item)
+            .map(|patterns| DatabaseRule::any_of(&patterns))
     }
 }
 
 /// The names of databases or users that a rule takes.
 #[derive(Clone, Copy, Debug)]
-pub struct NamePattern;
+pub struct NamePatternText;
 
-impl Scalar for NamePattern {
+impl ScalarKind for NamePatternText {
     type Value = String;
     const WHAT: &'static str = Text::WHAT;
     const SEVERAL: &'static str = Text::SEVERAL;
@@ -34,7 +37,7 @@ impl Scalar for NamePattern {
     }
 }
 
-impl Lint for NamePattern {
+impl Lint for NamePatternText {
     /// Knows how `pg_hba.conf` and `GRANT` name databases and users.
     fn warning(text: &str) -> Option<String> {
         let quotes = ['\'', '"', '`'];
@@ -50,7 +53,7 @@ impl Lint for NamePattern {
             _ if bare != text => Some(format!(
                 "{text:?} is one name here, with all its characters; write {bare:?}, without quotes or a host"
             )),
-            _ => warning_about_glob(text, Syntax::Name),
+            _ => warning_about_glob(text, PatternKind::Name),
         }
     }
 }

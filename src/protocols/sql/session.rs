@@ -15,29 +15,29 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use self::closing::Closing;
-use super::Dialect;
-use super::holder::{Holder, Record};
-use super::link::{End, Link, drop_own_answer};
+use self::closing::GracefulClose;
+use super::DatabaseDialect;
+use super::connections::{ClientServerLink, SqlSessionEnd, drop_own_response};
+use super::holder::{SqlHolder, SqlSessionRecord};
 use crate::base::buf::BUF_MAX;
-use crate::base::{Buf, Reason};
+use crate::base::{ByteBuf, Reason};
 use crate::gate::OUTDATED;
-use crate::gate::upstream::Sent;
+use crate::gate::upstream::SendOutcome;
 use crate::marks::keeper::Flight;
-use crate::net::{Alarm, SlowReader};
-use crate::wire::conversation::{Activity, Conversation, Upcoming};
+use crate::net::{DeadlineTimer, SlowReader};
+use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation};
 
 /// A session whose login has ended.
-pub struct Session<'k, D: Dialect> {
+pub struct SqlSession<'k, D: DatabaseDialect> {
     pub dialect: D,
-    pub holder: Holder<'k, D>,
+    pub holder: SqlHolder<'k, D>,
     /// It stands before the flight, so that a dropped session resets the connection before its doubt begins.
-    pub link: Link<D::Conversation>,
+    pub link: ClientServerLink<D::Conversation>,
     pub flight: Option<Flight<'k>>,
     /// It stands behind the link and the flight, for the same reason.
-    pub(super) record: Record,
+    pub(super) record: SqlSessionRecord,
     /// Bytes for the server. The conversation takes them for sent.
-    pub outbox: Buf,
+    pub outbox: ByteBuf,
     /// The server had answered everything before the messages in the outbox, and has got none of them.
     was_at_rest: bool,
     /// So many bytes at the front of the server's inbox have passed the conversation, and are for the client.
@@ -62,14 +62,14 @@ pub struct Session<'k, D: Dialect> {
     /// How many more times the session gives them back as soon as it is at rest, without waiting for `release_at`.
     early_releases: u8,
     /// Only a stop needs it.
-    closing: Option<Box<Closing>>,
-    alarm: Alarm,
+    closing: Option<Box<GracefulClose>>,
+    alarm: DeadlineTimer,
 }
 
-/// What [`Dialect::screen`] has found in the client's next bytes.
+/// What [`DatabaseDialect::screen`] has found in the client's next bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
-pub enum Screened {
+pub enum ScreenResult {
     /// They may change data, or present a token. The session has to be admitted.
     Fenced,
     /// They change no data. They may go before the session has a token.
@@ -83,29 +83,35 @@ pub enum Screened {
 }
 
 /// A way to move a session's bytes.
-pub(super) trait Relay<D: Dialect>: Send {
+pub(super) trait SqlRelay<D: DatabaseDialect>: Send {
     /// Moves the bytes that can be moved, and waits for more.
-    fn turn(&mut self, session: &mut Session<'_, D>) -> impl Future<Output = Result<(), End>> + Send;
+    fn turn(
+        &mut self,
+        session: &mut SqlSession<'_, D>,
+    ) -> impl Future<Output = Result<(), SqlSessionEnd>> + Send;
 }
 
 /// The relay for `scope: session`.
-struct Whole;
+struct SessionScopeRelay;
 
-impl<D: Dialect> Relay<D> for Whole {
-    fn turn(&mut self, session: &mut Session<'_, D>) -> impl Future<Output = Result<(), End>> + Send {
+impl<D: DatabaseDialect> SqlRelay<D> for SessionScopeRelay {
+    fn turn(
+        &mut self,
+        session: &mut SqlSession<'_, D>,
+    ) -> impl Future<Output = Result<(), SqlSessionEnd>> + Send {
         session.turn()
     }
 }
 
-impl<'k, D: Dialect> Session<'k, D> {
-    pub fn new(dialect: D, holder: Holder<'k, D>, link: Link<D::Conversation>) -> Self {
-        Session {
+impl<'k, D: DatabaseDialect> SqlSession<'k, D> {
+    pub fn new(dialect: D, holder: SqlHolder<'k, D>, link: ClientServerLink<D::Conversation>) -> Self {
+        SqlSession {
             dialect,
             holder,
             link,
             flight: None,
-            record: Record::default(),
-            outbox: Buf::default(),
+            record: SqlSessionRecord::default(),
+            outbox: ByteBuf::default(),
             was_at_rest: false,
             answer_len: 0,
             is_harmless: false,
@@ -118,16 +124,16 @@ impl<'k, D: Dialect> Session<'k, D> {
             release_at: Instant::now() + RELEASE_EVERY,
             early_releases: EARLY_RELEASES,
             closing: None,
-            alarm: Alarm::default(),
+            alarm: DeadlineTimer::default(),
         }
     }
 
     /// Relays until the session has to end.
-    pub async fn run(&mut self) -> End {
-        self.run_as(&mut Whole).await
+    pub async fn run(&mut self) -> SqlSessionEnd {
+        self.run_as(&mut SessionScopeRelay).await
     }
 
-    pub(super) async fn run_as(&mut self, relay: &mut impl Relay<D>) -> End {
+    pub(super) async fn run_as(&mut self, relay: &mut impl SqlRelay<D>) -> SqlSessionEnd {
         let phase = Arc::clone(&self.holder.gate().phase);
         let mut closing = pin!(phase.closing());
         // One poll is enough to be woken. `poll_wait` looks at the phase itself, which needs no lock.
@@ -145,7 +151,7 @@ impl<'k, D: Dialect> Session<'k, D> {
         }
     }
 
-    async fn turn(&mut self) -> Result<(), End> {
+    async fn turn(&mut self) -> Result<(), SqlSessionEnd> {
         self.read_server()?;
         self.write_client()?;
         self.settle();
@@ -157,18 +163,21 @@ impl<'k, D: Dialect> Session<'k, D> {
         if self.needs_new_fences() {
             Box::pin(self.take_new_rules()).await?;
         }
-        self.note_move();
+        self.record_move();
         poll_fn(|cx| self.poll_wait(cx)).await
     }
 
-    pub(super) fn check_has_quit(&self) -> Result<(), End> {
-        match self.has_quit && self.is_flushed() && self.link.conversation.activity() != Activity::Working {
-            true => Err(End::Over),
+    pub(super) fn check_has_quit(&self) -> Result<(), SqlSessionEnd> {
+        match self.has_quit
+            && self.is_flushed()
+            && self.link.conversation.activity() != ServerActivity::Working
+        {
+            true => Err(SqlSessionEnd::Over),
             false => Ok(()),
         }
     }
 
-    pub(super) fn note_move(&mut self) {
+    pub(super) fn record_move(&mut self) {
         self.moved_at = None;
     }
 
@@ -178,7 +187,7 @@ impl<'k, D: Dialect> Session<'k, D> {
         self.wants_client && !self.has_quit && self.outbox.is_empty()
     }
 
-    pub(super) fn read_client(&mut self) -> Result<(), End> {
+    pub(super) fn read_client(&mut self) -> Result<(), SqlSessionEnd> {
         if !self.reads_client() {
             return Ok(());
         }
@@ -188,23 +197,23 @@ impl<'k, D: Dialect> Session<'k, D> {
             Ok(0) => self.has_quit = true,
             Ok(len) => grow_after(len, &mut client.inbox),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(_) => return Err(End::Over),
+            Err(_) => return Err(SqlSessionEnd::Over),
         }
         Ok(())
     }
 
     /// Moves the client's messages to the outbox, as far as they may go now.
-    async fn take_messages(&mut self) -> Result<(), End> {
+    async fn take_messages(&mut self) -> Result<(), SqlSessionEnd> {
         loop {
             let upcoming = self.link.conversation.peek(self.link.client.inbox.filled())?;
-            self.wants_client = upcoming == Upcoming::Incomplete;
+            self.wants_client = upcoming == ClientInput::Incomplete;
             match upcoming {
-                Upcoming::Piece(len) if self.holds_back(len) => {
-                    if !self.ask_for_answers() {
+                ClientInput::Piece(len) if self.holds_back(len) => {
+                    if !self.request_responses() {
                         return Ok(());
                     }
                 }
-                Upcoming::Piece(len) => {
+                ClientInput::Piece(len) => {
                     let is_fenced = self.is_fenced();
                     if self.holder.has_new_rules() && (!is_fenced || self.holder.must_admit_again()) {
                         Box::pin(self.take_new_rules()).await?;
@@ -213,11 +222,11 @@ impl<'k, D: Dialect> Session<'k, D> {
                         .dialect
                         .screen(&mut self.holder, &self.link, len, is_fenced)?
                     {
-                        Screened::Incomplete => {
+                        ScreenResult::Incomplete => {
                             self.wants_client = true;
                             return Ok(());
                         }
-                        Screened::Early => {
+                        ScreenResult::Early => {
                             self.write_server()?;
                             self.settle();
                             if is_fenced && self.flight.is_none() {
@@ -226,12 +235,12 @@ impl<'k, D: Dialect> Session<'k, D> {
                             return Ok(());
                         }
                         _ if is_fenced => {}
-                        Screened::AsBefore if self.flight.is_some() => {}
+                        ScreenResult::AsBefore if self.flight.is_some() => {}
                         // An open transaction has to be watched under its present rules.
-                        Screened::Harmless if !self.link.conversation.in_transaction() => {
+                        ScreenResult::Harmless if !self.link.conversation.in_transaction() => {
                             self.begin_flight(Flight::unfenced(), true);
                         }
-                        Screened::Fenced | Screened::AsBefore | Screened::Harmless => {
+                        ScreenResult::Fenced | ScreenResult::AsBefore | ScreenResult::Harmless => {
                             (self.flight, self.is_harmless) = (None, false);
                             let is_at_rest = !self.link.conversation.in_transaction();
                             let flight = match is_at_rest
@@ -247,7 +256,7 @@ impl<'k, D: Dialect> Session<'k, D> {
                     }
                     self.queue(len);
                 }
-                Upcoming::ForGate(len) => {
+                ClientInput::ForGate(len) => {
                     self.write_server()?;
                     self.settle();
                     if !self.is_idle() {
@@ -255,12 +264,12 @@ impl<'k, D: Dialect> Session<'k, D> {
                     }
                     Box::pin(self.dialect.handle(&mut self.holder, &mut self.link, len)).await?;
                 }
-                Upcoming::Quit => {
+                ClientInput::Quit => {
                     self.has_quit = true;
                     return Ok(());
                 }
-                Upcoming::Early if let Some(len) = self.message_ahead() => self.queue(len),
-                Upcoming::Incomplete | Upcoming::Early => return Ok(()),
+                ClientInput::Early if let Some(len) = self.message_ahead() => self.queue(len),
+                ClientInput::Incomplete | ClientInput::Early => return Ok(()),
             }
         }
     }
@@ -270,7 +279,7 @@ impl<'k, D: Dialect> Session<'k, D> {
     pub(super) fn begin_flight(&mut self, flight: Flight<'k>, is_harmless: bool) {
         (self.flight, self.is_harmless) = (Some(flight), is_harmless);
         if !is_harmless {
-            self.holder.note_flight(self.flight.as_ref());
+            self.holder.record_flight(self.flight.as_ref());
         }
     }
 
@@ -279,7 +288,7 @@ impl<'k, D: Dialect> Session<'k, D> {
     pub(super) fn queue(&mut self, len: usize) {
         self.was_at_rest = self.is_server_at_rest();
         let piece = &self.link.client.inbox.filled()[..len];
-        self.dialect.note_sent(piece, &self.link.conversation);
+        self.dialect.record_sent(piece, &self.link.conversation);
         self.link.conversation.send(piece);
         if self.holder.remote.detaches(piece) {
             self.link.conversation.set_interrupted(true);
@@ -293,7 +302,7 @@ impl<'k, D: Dialect> Session<'k, D> {
     #[inline]
     pub(crate) fn is_server_at_rest(&self) -> bool {
         let conversation = &self.link.conversation;
-        let is_idle = || conversation.activity() == Activity::Idle && !conversation.is_sending();
+        let is_idle = || conversation.activity() == ServerActivity::Idle && !conversation.is_sending();
         !conversation.is_receiving()
             && if self.outbox.is_empty() {
                 is_idle()
@@ -303,7 +312,7 @@ impl<'k, D: Dialect> Session<'k, D> {
     }
 
     /// An open transaction is admitted at once, so that a newer holder can end it.
-    pub(super) async fn take_new_rules(&mut self) -> Result<(), End> {
+    pub(super) async fn take_new_rules(&mut self) -> Result<(), SqlSessionEnd> {
         if self.is_fenced() {
             return self.admit_open_flight().await;
         }
@@ -319,16 +328,16 @@ impl<'k, D: Dialect> Session<'k, D> {
 
     /// A pipeline or a COPY is one flight, and its client can keep it open for ever. So it goes on only under
     /// the fences of the new rules. So does a running statement that no fence binds, or whose resource has a new name.
-    async fn admit_open_flight(&mut self) -> Result<(), End> {
+    async fn admit_open_flight(&mut self) -> Result<(), SqlSessionEnd> {
         let has_fences = self.has_fences();
         if !self.holder.keeps_fences_under_new_rules() && has_fences {
-            return Err(End::new(Reason::Draining, OUTDATED));
+            return Err(SqlSessionEnd::new(Reason::Draining, OUTDATED));
         }
         let mut flight = self.holder.admit_as(&self.link.client.stream, false).await?;
         self.holder.record(&flight, &mut self.record).await?;
         // The server has messages already, so a raise has to wait for their answers.
         flight.go_on().map_err(|cut| self.holder.cut(cut))?;
-        self.holder.note_flight(Some(&flight));
+        self.holder.record_flight(Some(&flight));
         if let Some(earlier) = self.flight.replace(flight) {
             earlier.settle();
         }
@@ -345,20 +354,20 @@ impl<'k, D: Dialect> Session<'k, D> {
         self.flight.is_some() && !self.is_harmless
     }
 
-    pub(super) fn write_server(&mut self) -> Result<(), End> {
+    pub(super) fn write_server(&mut self) -> Result<(), SqlSessionEnd> {
         let Some(flight) = &mut self.flight else {
             return Ok(());
         };
         self.was_at_rest = false;
         // A stop can begin as soon as the server has the statement.
-        self.holder.tracked.set_at_rest(false);
+        self.holder.tracked.set_idle(false);
         if !self.outbox.is_empty() && (self.holder.may_lack_proof() || self.holder.is_counted()) {
             self.sent_at = (flight.is_fenced_write() || self.holder.is_counted()).then(Instant::now);
         }
         match self.link.server.carry(flight, &mut self.outbox) {
-            Sent::All | Sent::Part | Sent::Blocked => Ok(()),
-            Sent::Cut(cut) => Err(self.holder.cut(cut).into()),
-            Sent::Broken(error) => Err(End::unreachable(error)),
+            SendOutcome::All | SendOutcome::Part | SendOutcome::Blocked => Ok(()),
+            SendOutcome::Cut(cut) => Err(self.holder.cut(cut).into()),
+            SendOutcome::Broken(error) => Err(SqlSessionEnd::unreachable(error)),
         }
     }
 
@@ -367,7 +376,7 @@ impl<'k, D: Dialect> Session<'k, D> {
         let conversation = &self.link.conversation;
         if let Some(flight) = &mut self.flight
             && self.outbox.is_empty()
-            && conversation.activity() == Activity::Idle
+            && conversation.activity() == ServerActivity::Idle
         {
             if conversation.is_interrupted() {
                 return self.settle_interrupted();
@@ -376,39 +385,39 @@ impl<'k, D: Dialect> Session<'k, D> {
             // The rest of a message belongs to the flight of its beginning.
             if !conversation.is_sending() {
                 self.flight = None;
-                self.holder.note_flight(None);
+                self.holder.record_flight(None);
             }
         }
     }
 
     // ---- server → client
 
-    pub(super) fn read_server(&mut self) -> Result<(), End> {
+    pub(super) fn read_server(&mut self) -> Result<(), SqlSessionEnd> {
         if self.answer_len > 0 {
             return Ok(());
         }
-        let Link {
+        let ClientServerLink {
             server, conversation, ..
         } = &mut self.link;
         server.inbox.take_spare();
         match server.read() {
-            Ok(0) => return Err(End::unreachable("the server has closed it")),
+            Ok(0) => return Err(SqlSessionEnd::unreachable("the server has closed it")),
             Ok(len) => grow_after(len, &mut server.inbox),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(error) => return Err(End::unreachable(error)),
+            Err(error) => return Err(SqlSessionEnd::unreachable(error)),
         }
-        drop_own_answer(server, conversation)?;
+        drop_own_response(server, conversation)?;
         let bytes = server.inbox.filled();
         while let len @ 1.. = conversation.receive(&bytes[self.answer_len..])? {
             self.answer_len += len;
         }
-        if self.sent_at.is_some() && conversation.activity() == Activity::Idle {
+        if self.sent_at.is_some() && conversation.activity() == ServerActivity::Idle {
             self.holder.check_duration(self.sent_at.take());
         }
         Ok(())
     }
 
-    pub(super) fn write_client(&mut self) -> Result<(), End> {
+    pub(super) fn write_client(&mut self) -> Result<(), SqlSessionEnd> {
         if self.answer_len == 0 {
             return Ok(());
         }
@@ -425,7 +434,7 @@ impl<'k, D: Dialect> Session<'k, D> {
                 Ok(())
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
-            Err(_) => Err(End::Over),
+            Err(_) => Err(SqlSessionEnd::Over),
         }
     }
 
@@ -444,10 +453,12 @@ impl<'k, D: Dialect> Session<'k, D> {
     pub(super) fn needs_new_fences(&self) -> bool {
         let conversation = &self.link.conversation;
         let must_be_admitted = || match conversation.activity() {
-            Activity::Unfinished => true,
-            Activity::Working if !self.has_fences() || conversation.has_batch() => true,
-            Activity::Working | Activity::Idle => self.has_fences() && self.holder.fits_new_rules(),
-            Activity::Closing => false,
+            ServerActivity::Unfinished => true,
+            ServerActivity::Working if !self.has_fences() || conversation.has_batch() => true,
+            ServerActivity::Working | ServerActivity::Idle => {
+                self.has_fences() && self.holder.fits_new_rules()
+            }
+            ServerActivity::Closing => false,
         };
         self.holder.has_new_rules()
             && match self.is_fenced() {
@@ -458,7 +469,7 @@ impl<'k, D: Dialect> Session<'k, D> {
 }
 
 /// Doubles a buffer if one read has filled most of it. A long stream then needs fewer system calls.
-fn grow_after(read: usize, buffer: &mut Buf) {
+fn grow_after(read: usize, buffer: &mut ByteBuf) {
     let capacity = buffer.capacity();
     if read > capacity / 4 * 3 && capacity * 2 <= BUF_MAX {
         let end = buffer.end();

@@ -5,25 +5,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::harmless::listed;
-use super::patterns::{Databases, NamePattern};
+use super::patterns::{DatabasePatterns, NamePatternText};
 use crate::config::{
-    Alpn, Choice, Configured, Count, DatabaseUrl, Either, Flag, Form, FormatKeys, Linted, List, ListenerKeys,
-    Optional, OwnPassword, Placed, Positive, ReadRule, Reader, TermKeys, Text, Tlv, TokenExpression, True,
-    UpstreamKeys, accept_proxy, build_rules, fences_of, warning_about_resource,
+    Alpn, CheckedListener, Choice, CommonRuleKeys, ConfigReader, Count, DatabaseUrl, Either, Flag,
+    FormatKeys, Linted, List, ListenerKeys, Optional, OwnPassword, ParsedRule, PlacedValue, Positive,
+    ScalarForm, Text, Tlv, TokenExpression, True, UpstreamKeys, accept_proxy, build_rules, fences_of,
+    warning_about_resource,
 };
 use crate::decide::rules::database::{
-    DatabaseFence, DatabaseRule, DatabaseRules, LoginField, LoginSource, Naming,
+    DatabaseFence, DatabaseRule, DatabaseRules, LoginField, LoginSource, ResourceNaming,
 };
-use crate::decide::rules::{Action, Former, Policy, RuleTerms, Scope};
+use crate::decide::rules::{FormerRules, RuleAction, RuleTerms, TokenScope, UnmatchedPolicy};
 use crate::{scalars, section};
 
 /// The checked keys of a listener for a database.
 #[derive(Debug)]
-pub struct Settings<O> {
+pub struct SqlSettings<O> {
     /// The rules.
     pub rules: Arc<DatabaseRules>,
     /// Limits for clients.
-    pub limits: Limits,
+    pub limits: SqlLimits,
     /// Whether each connection begins with a PROXY header.
     pub accept_proxy: bool,
     /// How long the gate waits for the answer to a statement that it has cancelled.
@@ -34,12 +35,12 @@ pub struct Settings<O> {
 
 section! {
     /// The keys of a listener for any database.
-    pub struct SessionKeys = "a listener" {
+    pub struct SqlSessionKeys = "a listener" {
         /// Whether each connection begins with a PROXY header, version 1 or 2. If left out, it does if a rule
         /// reads a proxy_tlv.
         accept_proxy: Optional<Flag> => "true",
         /// Limits for clients.
-        limits: Limits = "{}",
+        limits: SqlLimits = "{}",
         /// What happens to sessions that no rule matches.
         unmatched: UnmatchedSessions = "{}",
     }
@@ -47,7 +48,7 @@ section! {
 
 section! {
     /// The database server.
-    pub struct ServerKeys = "an upstream" {
+    pub struct SqlServerKeys = "an upstream" {
         /// The server's address: postgres://HOST, mysql://HOST, tcp://HOST:PORT or unix:/PATH. For several servers
         /// of which one takes writes: HOST:PORT,HOST:PORT, with a username.
         url: DatabaseUrl => "tcp://127.0.0.1:5432",
@@ -66,7 +67,7 @@ section! {
 
 section! {
     /// Limits for clients.
-    pub struct Limits = "limits" {
+    pub struct SqlLimits = "limits" {
         /// How long a login may take, including TLS. The wait for older writes doesn't count.
         login_timeout: Positive = "10s",
         /// How long a client may be silent. If left out, for ever.
@@ -80,26 +81,26 @@ section! {
     /// What happens to sessions that no rule matches.
     pub struct UnmatchedSessions = "unmatched" {
         /// Whether these sessions are refused, or pass without a fence. Every session counts as a write.
-        writes: Choice<Policy> = "deny",
+        writes: Choice<UnmatchedPolicy> = "deny",
     }
 }
 
 section! {
     /// One rule.
-    pub struct RuleKeys = "a rule" => ReadRule<RuleKeys, DatabaseFence> {
-        ..terms: TermKeys,
+    pub struct SqlRuleKeys = "a rule" => ParsedRule<SqlRuleKeys, DatabaseFence> {
+        ..terms: CommonRuleKeys,
         /// The logins that the rule matches.
-        r#match: MatchKeys = "{}",
+        r#match: SqlMatchKeys = "{}",
         /// The name of the resource, in which {database} and {user} are filled in. Or the place where the
         /// client names it.
-        resource: Optional<Either<ResourceName, SourceKeys>> => "db/{database}",
+        resource: Optional<Either<SqlResourceName, LoginSourceKeys>> => "db/{database}",
         /// Where the token comes from.
-        token: Optional<TokenKeys>,
+        token: Optional<SqlTokenKeys>,
         /// Several resources, each with its token, in place of resource and token.
-        fences: Optional<List<FenceKeys>>,
+        fences: Optional<List<SqlFenceKeys>>,
         /// How long a token counts. session: for its connection. transaction: each transaction presents its own
         /// token, so the connections can come from a pool.
-        scope: Choice<Scope> = "session",
+        scope: Choice<TokenScope> = "session",
         /// With scope: transaction, further whole statements that need no token, such as a pool's health check. They
         /// must change no data. A parameter in them stands for any string, number or parameter.
         harmless_statements: Optional<List<Text>> => "[\"SELECT 1 FROM health\"]",
@@ -109,34 +110,34 @@ section! {
         /// Whether the server ignores letter case in the names of databases.
         fold_case: Flag = "false",
         /// deny refuses the sessions that the rule matches.
-        action: Choice<Action> = "fence",
+        action: Choice<RuleAction> = "fence",
     }
 }
 
 section! {
     /// The logins that a rule matches.
-    pub struct MatchKeys = "match" {
+    pub struct SqlMatchKeys = "match" {
         /// The name of the database. A * stands for any characters. If left out, all databases. A rule with
         /// action: deny can have a list.
-        database: Optional<Databases> => "ledger",
+        database: Optional<DatabasePatterns> => "ledger",
         /// The name of the user. A * stands for any characters. If left out, all users.
-        user: Optional<Linted<NamePattern>> => "app",
+        user: Optional<Linted<NamePatternText>> => "app",
     }
 }
 
 section! {
     /// A resource and its token.
-    pub struct FenceKeys = "a fence" {
+    pub struct SqlFenceKeys = "a fence" {
         /// The name of the resource, or the place where the client names it.
-        resource: Either<ResourceName, SourceKeys> => "db/{database}",
+        resource: Either<SqlResourceName, LoginSourceKeys> => "db/{database}",
         /// Where the token comes from.
-        token: TokenKeys,
+        token: SqlTokenKeys,
     }
 }
 
 section! {
     /// One place in the login.
-    pub struct SourceKeys = "resource" => LoginSource {
+    pub struct LoginSourceKeys = "resource" => LoginSource {
         /// PostgreSQL only: the client sends it as this setting, for example in PGOPTIONS.
         startup_option: Optional<Text> => "fencegate.token",
         /// PostgreSQL only: the client sends it in its application_name.
@@ -154,8 +155,8 @@ section! {
 
 section! {
     /// Where a token comes from, and how it is written.
-    pub struct TokenKeys = "token" {
-        ..source: SourceKeys,
+    pub struct SqlTokenKeys = "token" {
+        ..source: LoginSourceKeys,
         /// MySQL only: fencegate removes all that the pattern matches from the user's name. So the server needs
         /// no user for each token.
         strip: Flag = "false",
@@ -165,16 +166,16 @@ section! {
 
 scalars! {
     /// The name of a resource.
-    ResourceName(Naming): "a name such as \"db/{database}\"", "names", Form::Text, Naming::template;
+    SqlResourceName(ResourceNaming): "a name such as \"db/{database}\"", "names", ScalarForm::Text, ResourceNaming::template;
 }
 
-impl ServerKeys {
+impl SqlServerKeys {
     /// Checks the keys `username` and `password_file` beside these, and reads the password.
-    pub(crate) fn own_password(&self, reader: &mut Reader, file: Option<&Path>) -> Option<OwnPassword> {
+    pub(crate) fn own_password(&self, reader: &mut ConfigReader, file: Option<&Path>) -> Option<OwnPassword> {
         let places = &self.places;
         if !places.has("username") && places.has("password_file") {
             reader.problem_at_key(places, "password_file", "needs a username too");
-        } else if !places.has("username") && self.url.names_several() {
+        } else if !places.has("username") && self.url.has_several_servers() {
             let message = format!(
                 "{} names several servers, and fencegate has to ask them which one takes writes; add username and \
                  password_file of a user who may log in at each",
@@ -186,8 +187,8 @@ impl ServerKeys {
     }
 }
 
-impl SourceKeys {
-    fn check(self, reader: &mut Reader) -> Option<LoginSource> {
+impl LoginSourceKeys {
+    fn check(self, reader: &mut ConfigReader) -> Option<LoginSource> {
         let places = &self.places;
         reader.check_dialect(
             places,
@@ -219,9 +220,9 @@ impl SourceKeys {
     }
 }
 
-impl FenceKeys {
-    fn build(self, reader: &mut Reader) -> Option<Placed<DatabaseFence>> {
-        let TokenKeys {
+impl SqlFenceKeys {
+    fn build(self, reader: &mut ConfigReader) -> Option<PlacedValue<DatabaseFence>> {
+        let SqlTokenKeys {
             places,
             source,
             strip,
@@ -234,9 +235,9 @@ impl FenceKeys {
         }
         let resource = match self.resource {
             Either::Value(template) => template,
-            Either::Map(source) => Naming::Client(source),
+            Either::Map(source) => ResourceNaming::Client(source),
         };
-        if let Naming::Template(text) = &resource {
+        if let ResourceNaming::Template(text) = &resource {
             reader.warn_at_value(
                 &self.places,
                 "resource",
@@ -244,7 +245,7 @@ impl FenceKeys {
             );
         }
         let at = self.places.value("resource");
-        if matches!(&resource, Naming::Client(by) if by.field == token.field && (by.pattern.is_none() || *by == token))
+        if matches!(&resource, ResourceNaming::Client(by) if by.field == token.field && (by.pattern.is_none() || *by == token))
         {
             let path = self.places.path("resource");
             reader.problem(at, format!("{path} would contain the token, so each holder would have its own fence; take it from another place, or give it its own pattern"));
@@ -256,12 +257,12 @@ impl FenceKeys {
             format: form.format,
             max_step: form.max_step,
         };
-        Some(Placed { at, value })
+        Some(PlacedValue { at, value })
     }
 }
 
-impl RuleKeys {
-    fn check(mut self, reader: &mut Reader) -> Option<ReadRule<RuleKeys, DatabaseFence>> {
+impl SqlRuleKeys {
+    fn check(mut self, reader: &mut ConfigReader) -> Option<ParsedRule<SqlRuleKeys, DatabaseFence>> {
         if self.read_only_without_token {
             reader.check_dialect(&self.places, &["read_only_without_token"]);
         }
@@ -270,13 +271,13 @@ impl RuleKeys {
             .database
             .as_deref()
             .is_some_and(DatabaseRule::has_several);
-        if has_list && self.action != Action::Deny {
+        if has_list && self.action != RuleAction::Deny {
             let message =
                 "can be a list only with action: deny; write one rule for each database, or a name with *";
             reader.problem_at_key(&self.r#match.places, "database", message);
         }
         let single = (self.resource.take(), self.token.take());
-        let one = |places, resource, token| FenceKeys {
+        let one = |places, resource, token| SqlFenceKeys {
             places,
             resource,
             token,
@@ -293,7 +294,7 @@ impl RuleKeys {
             .filter_map(|fence| fence.build(reader))
             .collect();
         self.check_scope(reader, &fences);
-        Some(ReadRule {
+        Some(ParsedRule {
             fences,
             terms: self.terms.clone(),
             keys: self,
@@ -301,19 +302,19 @@ impl RuleKeys {
     }
 
     /// Reports keys that don't fit the rule's scope.
-    fn check_scope(&self, reader: &mut Reader, fences: &[Placed<DatabaseFence>]) {
+    fn check_scope(&self, reader: &mut ConfigReader, fences: &[PlacedValue<DatabaseFence>]) {
         let harmless = self.harmless_statements.iter().flatten();
-        let is_settable = |fence: &Placed<DatabaseFence>| matches!(&fence.value.token.field, LoginField::Setting(name) if name != "application_name");
+        let is_settable = |fence: &PlacedValue<DatabaseFence>| matches!(&fence.value.token.field, LoginField::Setting(name) if name != "application_name");
         let (key, problem) = match self.scope {
-            Scope::Session if self.harmless_statements.is_some() => {
+            TokenScope::Session if self.harmless_statements.is_some() => {
                 ("harmless_statements", "needs scope: transaction")
             }
-            Scope::Session => return,
-            Scope::Transaction if self.read_only_without_token => (
+            TokenScope::Session => return,
+            TokenScope::Transaction if self.read_only_without_token => (
                 "read_only_without_token",
                 "can't be used with scope: transaction; give readers a rule of their own",
             ),
-            Scope::Transaction if !fences.iter().all(is_settable) => match reader.protocol() {
+            TokenScope::Transaction if !fences.iter().all(is_settable) => match reader.protocol() {
                 "mysql" => (
                     "scope",
                     "needs a token that a statement can set; write token: { connection_attribute: fencing_token }",
@@ -323,11 +324,11 @@ impl RuleKeys {
                     "needs a token that a statement can set; write token: { startup_option: fencegate.token }",
                 ),
             },
-            Scope::Transaction if listed(reader.protocol(), harmless).is_none() => (
+            TokenScope::Transaction if listed(reader.protocol(), harmless).is_none() => (
                 "harmless_statements",
                 "needs one short statement in each entry, and none that writes",
             ),
-            Scope::Transaction => return,
+            TokenScope::Transaction => return,
         };
         reader.problem_at_key(&self.places, key, problem);
     }
@@ -350,12 +351,12 @@ impl RuleKeys {
 
 /// Checks the keys of a listener. `None` means that a problem was reported.
 pub fn check<O>(
-    reader: &mut Reader,
-    (listener, server, session): (&ListenerKeys, &ServerKeys, &SessionKeys),
-    read: &[ReadRule<RuleKeys, DatabaseFence>],
+    reader: &mut ConfigReader,
+    (listener, server, session): (&ListenerKeys, &SqlServerKeys, &SqlSessionKeys),
+    read: &[ParsedRule<SqlRuleKeys, DatabaseFence>],
     alpn: Alpn,
     options: O,
-) -> Option<Configured<Settings<O>>> {
+) -> Option<CheckedListener<SqlSettings<O>>> {
     if !listener.places.has("rules") && !reader.added.only_observes {
         let message = format!(
             "{} has no rules; add one, or begin with mode: observe",
@@ -363,10 +364,10 @@ pub fn check<O>(
         );
         reader.problem(listener.places.at, message);
     }
-    let (rules, fences) = build_rules(reader, listener, server.settle_after, read, RuleKeys::build);
+    let (rules, fences) = build_rules(reader, listener, server.settle_after, read, SqlRuleKeys::build);
     let unmatched = [("sessions", session.unmatched.writes)];
     reader.warn_of_observing_rules(&listener.places, &rules, &unmatched, None);
-    let mut former = Former::under(reader.guards())
+    let mut former = FormerRules::with_guards(reader.guards())
         .observing(reader.added.only_observes)
         .with_scopes(read.iter().map(|rule| rule.keys.scope));
     former.harmless = read
@@ -379,11 +380,11 @@ pub fn check<O>(
         former,
     }
     .with_shortcuts();
-    Some(Configured {
+    Some(CheckedListener {
         listener: listener.listener(reader, alpn, &server.shared, &server.url, server.settle_after)?,
         rules: rules.rules.len(),
         fences,
-        settings: Settings {
+        settings: SqlSettings {
             accept_proxy: accept_proxy(reader, &session.places, session.accept_proxy, rules.reads_tlvs()),
             rules: Arc::new(rules),
             limits: session.limits.clone(),

@@ -6,39 +6,39 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::admitted::Admitted;
-use super::opening::Opening;
-use super::session::Session;
-use super::{ProxyProtocol, Settings, Subject};
-use crate::base::Buf;
+use super::admitted::AdmittedOpening;
+use super::opening::OpenedConnection;
+use super::session::TcpSession;
+use super::{ProxyProtocol, TcpSessionContext, TcpSettings};
+use crate::base::ByteBuf;
 use crate::decide::rules::verdict::Verdict;
-use crate::decide::rules::{Miss, Sender};
+use crate::decide::rules::{ClientIdentity, NearMiss};
 use crate::gate::OpenSession;
-use crate::gate::admission::{self, Entrance, Refusal, asks_of};
-use crate::gate::upstream::Conn;
-use crate::marks::keeper::{Cut, Flight, Keeper, Lost};
-use crate::net::{Alarm, Stream, linger};
-use crate::observe::events::Actor;
+use crate::gate::admission::{self, AdmissionContext, Refusal, resource_claims_of};
+use crate::gate::upstream::UpstreamConn;
+use crate::marks::keeper::{Flight, FlightCut, Keeper, LostResponse};
+use crate::net::{DeadlineTimer, NetStream, linger};
+use crate::observe::events::RaiseSource;
 use crate::observe::paced;
 use crate::observe::recent::traffic;
-use crate::observe::statement::Stated;
+use crate::observe::statement::RawStatement;
 use crate::report::server_id;
-use crate::wire::destination::{Answer, Destination};
+use crate::wire::destination::{PrefaceDestination, PrefaceResponse};
 use crate::wire::proxy;
 
-impl Subject<'_> {
+impl TcpSessionContext<'_> {
     /// Serves the session until it ends.
-    pub async fn serve(mut self, opening: Opening) {
+    pub async fn serve(mut self, opening: OpenedConnection) {
         let keeper = self.gate.current_keeper.get();
         let open = self.judge(&opening);
         let asked = opening.destination();
-        if asked == Some(Destination::CLAIM) {
+        if asked == Some(PrefaceDestination::CLAIM) {
             drop(open);
             return self.claim(&keeper, opening).await;
         }
-        if asked == Some(Destination::QUESTION) {
+        if asked == Some(PrefaceDestination::REPORT_QUERY) {
             drop(open);
-            let mut report = self.gate.report_on(&self.scratch.claims, Miss::default);
+            let mut report = self.gate.report_on(&self.scratch.claims, NearMiss::default);
             let nodes = self.gate.settings.keys.upstream.destinations.iter();
             report
                 .servers
@@ -46,76 +46,81 @@ impl Subject<'_> {
             return self.close_with(opening.begin().0, report.text() + "\n").await;
         }
         self.tracked.describe(
-            self.who.client(),
+            self.origin.client(),
             self.stated.clone().into(),
             &self.scratch.claims,
         );
         let entered = self.connect(&keeper, &opening, asked).await;
         let (client, addresses, inbox) = opening.begin();
-        let (flight, conn, answer) = match entered {
+        let (flight, conn, response) = match entered {
             Ok(entered) => entered,
             Err(refusal) if asked.is_some() => {
                 drop(open);
                 return self.refuse_with_reason(client, &refusal).await;
             }
-            Err(refusal) => return self.gate.refuse(Some(client), self.who, &self.stated, &refusal),
+            Err(refusal) => {
+                return self
+                    .gate
+                    .refuse(Some(client), self.origin, &self.stated, &refusal);
+            }
         };
-        let mut reply = Buf::default();
+        let mut reply = ByteBuf::default();
         if asked.is_some() {
-            reply.end().extend_from_slice(answer.line().as_bytes());
+            reply.end().extend_from_slice(response.line().as_bytes());
         }
         let outbox = match self.gate.settings.keys.upstream.proxy_protocol {
             ProxyProtocol::None => inbox,
             ProxyProtocol::V2 => {
-                let mut outbox = Buf::default();
+                let mut outbox = ByteBuf::default();
                 proxy::write(outbox.end(), addresses);
                 outbox.end().extend_from_slice(inbox.filled());
                 outbox
             }
         };
-        Session::new((&self, &open), client, conn, flight, (outbox, reply))
+        TcpSession::new((&self, &open), client, conn, flight, (outbox, reply))
             .run()
             .await;
     }
 
-    async fn claim(&self, keeper: &Arc<Keeper>, opening: Opening) {
+    async fn claim(&self, keeper: &Arc<Keeper>, opening: OpenedConnection) {
         let entered = self.enter(keeper, &opening).await;
         let is_fenced = entered.map(|(flight, _)| flight.is_fenced_write());
         let (client, ..) = opening.begin();
         match is_fenced {
-            Ok(true) => self.close_with(client, Answer::Connected.line()).await,
-            Ok(false) => self.close_with(client, Answer::Observed.line()).await,
+            Ok(true) => self.close_with(client, PrefaceResponse::Connected.line()).await,
+            Ok(false) => self.close_with(client, PrefaceResponse::Observed.line()).await,
             Err(refusal) => self.refuse_with_reason(client, &refusal).await,
         }
     }
 
-    async fn refuse_with_reason(&self, client: Stream, refusal: &Refusal) {
-        self.gate.refuse(None, self.who, &self.stated, refusal);
+    async fn refuse_with_reason(&self, client: NetStream, refusal: &Refusal) {
+        self.gate.refuse(None, self.origin, &self.stated, refusal);
         let why = format!("{}: {}", refusal.reason.as_str(), refusal.detail);
-        self.close_with(client, Answer::Refused(why).line()).await;
+        self.close_with(client, PrefaceResponse::Refused(why).line())
+            .await;
     }
 
-    async fn close_with(&self, mut client: Stream, line: String) {
-        let tell = async {
+    async fn close_with(&self, mut client: NetStream, line: String) {
+        let send_line = async {
             let _client_has_left = client.write_all(line.as_bytes()).await;
-            linger::close(client, &mut Alarm::default()).await;
+            linger::close(client, &mut DeadlineTimer::default()).await;
         };
-        let _late = timeout(self.gate.settings.keys.limits.header_timeout, tell).await;
+        let _late = timeout(self.gate.settings.keys.limits.header_timeout, send_line).await;
     }
 
     /// Extracts the claims of the session, and makes it known to later reloads.
-    fn judge(&mut self, opening: &Opening) -> OpenSession<Settings> {
-        let from = Sender {
-            ip: self.who.peer(),
+    fn judge(&mut self, opening: &OpenedConnection) -> OpenSession<TcpSettings> {
+        let from = ClientIdentity {
+            ip: self.origin.peer(),
             cert: opening.cert.as_ref(),
         };
         let claims = &mut self.scratch.claims;
         let admitted = opening.judge(|opening, labels| {
             self.gate.settings.rule.extract(opening, &labels, &from, claims);
-            self.stated = Stated::of(labels.holder.as_deref(), labels.lock.as_deref());
-            Admitted::new(opening, labels, &from, claims)
+            self.stated = RawStatement::of(labels.holder.as_deref(), labels.lock.as_deref());
+            AdmittedOpening::new(opening, labels, &from, claims)
         });
-        let obeys = move |settings: &Settings| admitted.obeys(&settings.rule);
+        let obeys = move |settings: &TcpSettings| admitted.obeys(&settings.rule);
         let open = self.gate.sessions.open_unless(from.ip, obeys);
         open.set_current(true);
         open
@@ -125,9 +130,9 @@ impl Subject<'_> {
     async fn connect<'k>(
         &self,
         keeper: &'k Arc<Keeper>,
-        opening: &Opening,
-        asked: Option<Destination>,
-    ) -> Result<(Flight<'k>, Conn, Answer), Refusal> {
+        opening: &OpenedConnection,
+        asked: Option<PrefaceDestination>,
+    ) -> Result<(Flight<'k>, UpstreamConn, PrefaceResponse), Refusal> {
         let gate = self.gate;
         let node = match self.scratch.claims.verdict() {
             // A client that the rule refuses doesn't learn which nodes there are.
@@ -145,26 +150,26 @@ impl Subject<'_> {
             &keeper,
         )
         .await?;
-        let answer = match node {
-            _ if self.scratch.claims.verdict() == Verdict::Observe => Answer::Observed,
-            Some(_) => Answer::Connected,
-            None => Answer::Elsewhere,
+        let response = match node {
+            _ if self.scratch.claims.verdict() == Verdict::Observe => PrefaceResponse::Observed,
+            Some(_) => PrefaceResponse::Connected,
+            None => PrefaceResponse::Elsewhere,
         };
-        Ok((flight, conn, answer))
+        Ok((flight, conn, response))
     }
 
     /// Compares the tokens, and waits for older sessions. After a raise, it also returns the rule's `drain_timeout`.
     async fn enter<'k>(
         &self,
         keeper: &'k Arc<Keeper>,
-        opening: &Opening,
+        opening: &OpenedConnection,
     ) -> Result<(Flight<'k>, Option<Duration>), Refusal> {
         let (gate, rule) = (self.gate, &self.gate.settings.rule);
-        let entrance = Entrance {
+        let entrance = AdmissionContext {
             decisions: gate.counters(),
             wait_limit: &gate.wait_limit,
             write: true,
-            by: Actor::Client(self.who.client()),
+            by: RaiseSource::Client(self.origin.client()),
             stated: &self.stated,
         };
         // A client that has only ended its side still wants its session.
@@ -173,23 +178,23 @@ impl Subject<'_> {
             keeper,
             &self.scratch.claims,
             entrance,
-            &mut Alarm::default(),
+            &mut DeadlineTimer::default(),
             left,
         )
         .await?;
         let claims = &self.scratch.claims;
-        gate.traffic.note_resources(claims);
+        gate.traffic.record_resources(claims);
         if let Some(observed) = &entered.observed {
-            gate.report(self.who, &self.stated, observed, true);
+            gate.report(self.origin, &self.stated, observed, true);
         } else if gate.traffic.counts(claims) {
             gate.traffic
-                .count_forwarded(traffic::Subject::Other, claims, true, self.who.client());
+                .count_forwarded(traffic::RequestSubject::Other, claims, true, self.origin.client());
         }
         if self.scratch.claims.is_uncompared()
-            && let Some(miss) = opening.judge(|opening, _| rule.miss(opening))
+            && let Some(miss) = opening.judge(|opening, _| rule.near_miss(opening))
         {
             let warnings = &gate.decisions(None).warnings;
-            warnings.passed(warnings.sample(|| miss), self.who.client());
+            warnings.passed(warnings.sample(|| miss), self.origin.client());
         }
         let raised = entered.raised.then_some(rule.drain_timeout);
         let flight = entered.flight.settles_after(gate.listener.upstream.settle_after);
@@ -199,35 +204,37 @@ impl Subject<'_> {
     // ---- the end of a session under way
 
     /// The session was cut. `client` is `None` if it is told later, or was told before.
-    pub fn refuse_cut(&self, client: Option<Stream>, cut: Cut) {
-        let asks = asks_of(&self.scratch.claims);
-        let refusal = Refusal::cut(cut, &asks, &self.gate.current_keeper.get());
-        self.gate.refuse(client, self.who, &self.stated, &refusal);
+    pub fn refuse_cut(&self, client: Option<NetStream>, cut: FlightCut) {
+        let resource_claims = resource_claims_of(&self.scratch.claims);
+        let refusal = Refusal::cut(cut, &resource_claims, &self.gate.current_keeper.get());
+        self.gate.refuse(client, self.origin, &self.stated, &refusal);
     }
 
     /// The session's flight ends without an answer. If the session has sent anything, that is in doubt from
     /// now on.
     pub fn lose(&self, flight: Flight<'_>, reason: &'static str) {
-        flight.settles_after(self.gate.settle_after()).lose_known(&Lost {
-            reason,
-            listener: &self.gate.listener.name,
-            rule: Some(&self.gate.settings.rule.name),
-            resource: &|index| {
-                let claim = self.scratch.claim(index)?;
-                Some((claim.resource, claim.format))
-            },
-        });
+        flight
+            .settles_after(self.gate.settle_after())
+            .lose_known(&LostResponse {
+                reason,
+                listener: &self.gate.listener.name,
+                rule: Some(&self.gate.settings.rule.name),
+                resource: &|index| {
+                    let claim = self.scratch.claim(index)?;
+                    Some((claim.resource, claim.format))
+                },
+            });
     }
 
     /// The session broke. It is not counted, because it was counted when it was admitted.
-    pub fn broke(&self, client: Option<Stream>, why: &str, in_doubt: bool) {
+    pub fn log_broken(&self, client: Option<NetStream>, why: &str, in_doubt: bool) {
         let claim = self.scratch.claim(0);
         paced!(
             info,
             listener = &*self.gate.listener.name,
             rule = &*self.gate.settings.rule.name,
-            client = %self.who.client(),
-            peer = self.who.via().map(tracing::field::display),
+            client = %self.origin.client(),
+            peer = self.origin.via().map(tracing::field::display),
             resource = claim.map(|claim| claim.resource),
             in_doubt,
             why,

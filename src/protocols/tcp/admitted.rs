@@ -2,27 +2,32 @@
 
 use std::net::IpAddr;
 
-use crate::base::{ClientCert, Labels};
+use crate::base::{ClientCert, TokenLabels};
 use crate::decide::fence::Claim;
-use crate::decide::rules::verdict::{Claims, Verdict};
-use crate::decide::rules::{Opening, Sender, TcpRule};
-use crate::gate::admission::ask;
+use crate::decide::rules::verdict::{RequestClaims, Verdict};
+use crate::decide::rules::{ClientIdentity, SessionOpening, TcpRule};
+use crate::gate::admission::resource_claim;
 
 /// The opening of a session, and the fences that it is under.
-pub struct Admitted {
+pub struct AdmittedOpening {
     tlvs: Vec<(u8, Vec<u8>)>,
     preface: Option<(String, Option<String>)>,
-    labels: Labels,
+    labels: TokenLabels,
     ip: IpAddr,
     cert: Option<ClientCert>,
     fences: Vec<(String, Claim)>,
 }
 
-impl Admitted {
+impl AdmittedOpening {
     /// `claims` are those that the session's own rule has found in this opening.
-    pub fn new(opening: &Opening<'_>, labels: Labels, from: &Sender<'_>, claims: &Claims) -> Admitted {
-        let asks = claims.enforced().map(ask);
-        Admitted {
+    pub fn new(
+        opening: &SessionOpening<'_>,
+        labels: TokenLabels,
+        from: &ClientIdentity<'_>,
+        claims: &RequestClaims,
+    ) -> AdmittedOpening {
+        let resource_claims = claims.enforced().map(resource_claim);
+        AdmittedOpening {
             tlvs: opening
                 .tlvs
                 .iter()
@@ -34,7 +39,9 @@ impl Admitted {
             labels,
             ip: from.ip,
             cert: from.cert.cloned(),
-            fences: asks.map(|ask| (ask.name.to_owned(), ask.claim)).collect(),
+            fences: resource_claims
+                .map(|resource_claim| (resource_claim.name.to_owned(), resource_claim.claim))
+                .collect(),
         }
     }
 
@@ -47,22 +54,22 @@ impl Admitted {
             .collect();
         let preface = self.preface.as_ref();
         let preface = preface.map(|(resource, token)| (&**resource, token.as_deref()));
-        let from = Sender {
+        let from = ClientIdentity {
             ip: self.ip,
             cert: self.cert.as_ref(),
         };
-        let mut claims = Claims::default();
+        let mut claims = RequestClaims::default();
         rule.extract(
-            &Opening { tlvs: &tlvs, preface },
+            &SessionOpening { tlvs: &tlvs, preface },
             &self.labels,
             &from,
             &mut claims,
         );
         match claims.verdict() {
             Verdict::Pass | Verdict::Observe => true,
-            Verdict::Compare => claims.enforced().map(ask).all(|ask| {
+            Verdict::Compare => claims.enforced().map(resource_claim).all(|resource_claim| {
                 let mut fences = self.fences.iter();
-                fences.any(|(name, claim)| (&**name, *claim) == (ask.name, ask.claim))
+                fences.any(|(name, claim)| (&**name, *claim) == (resource_claim.name, resource_claim.claim))
             }),
             Verdict::Refuse(_) => false,
         }

@@ -3,22 +3,22 @@
 use std::time::Duration;
 
 use super::destination::is_local;
-use crate::base::addresses::{Addresses, Hosts};
+use crate::base::addresses::{AddressSet, HostSet};
 use crate::config::{
-    Choice, Flag, Form, Item, Key, Kind, List, Map, Optional, Places, Positive, Reader, Section, Shape,
-    Target, TcpUrl, UpstreamKeys, Url,
+    Choice, ConfigItem, ConfigReader, ConfigSection, Flag, KeyDefinition, KeyMap, KeyPlaces, List, Optional,
+    Positive, ScalarForm, TcpUrl, UpstreamKeys, UpstreamTarget, UpstreamUrl, ValueKind, ValueShape,
 };
-use crate::decide::rules::{Missing, TcpResource, TcpRule};
+use crate::decide::rules::{MissingTokenPolicy, TcpResource, TcpRule};
 use crate::{scalars, section, words};
 
 section! {
     /// The store.
-    pub struct BackendKeys = "an upstream" => TcpUpstreamKeys {
+    pub struct TcpBackendKeys = "an upstream" => TcpUpstreamKeys {
         /// The store's address: tcp://HOST:PORT or unix:/PATH. Required without destinations.
         url: Optional<TcpUrl> => "tcp://127.0.0.1:7000",
         /// In place of url: the nodes of a cluster, as HOST:PORT or CIDR:PORT. PORT may be a range, as
         /// 50000-50100. Each session goes to the node that its job under hold --catch has asked for.
-        destinations: Optional<List<Nodes>> => "['10.0.5.0/24:9092']",
+        destinations: Optional<List<DestinationNodes>> => "['10.0.5.0/24:9092']",
         /// How long what a session sent may still take effect once its connection is lost. A session that is
         /// cut waits as long for the store to close its side.
         settle_after: Positive = "60s",
@@ -38,9 +38,9 @@ section! {
 #[derive(Clone, Debug)]
 pub struct TcpUpstreamKeys {
     /// Where the keys stand.
-    pub places: Places,
+    pub places: KeyPlaces,
     /// The backend's address. With destinations, it names all of them, and nothing can connect to it.
-    pub url: Url,
+    pub url: UpstreamUrl,
     /// How long what a session sent may still take effect once its connection is lost.
     pub settle_after: Duration,
     /// Whether the backend is told the client's address.
@@ -48,7 +48,7 @@ pub struct TcpUpstreamKeys {
     /// More keys of the same map.
     pub shared: UpstreamKeys,
     /// Empty if there is one backend.
-    pub(super) destinations: Vec<Addresses>,
+    pub(super) destinations: Vec<AddressSet>,
     pub(super) after_close: AfterClose,
     pub(super) store_may_close: bool,
 }
@@ -78,23 +78,23 @@ words! {
 
 scalars! {
     /// An entry of `destinations`.
-    Nodes(Addresses): "HOST:PORT or CIDR:PORT", "addresses", Form::Text, nodes;
+    DestinationNodes(AddressSet): "HOST:PORT or CIDR:PORT", "addresses", ScalarForm::Text, nodes;
 }
 
-fn nodes(text: &str) -> Result<Addresses, String> {
-    let nodes = Addresses::read(text.strip_prefix("tcp://").unwrap_or(text))
+fn nodes(text: &str) -> Result<AddressSet, String> {
+    let nodes = AddressSet::read(text.strip_prefix("tcp://").unwrap_or(text))
         .ok_or("this is not HOST:PORT or CIDR:PORT, as kafka-1:9092, 10.0.5.0/24:9092 or ftp:50000-50100")?;
     match nodes.hosts {
-        Hosts::Ip(_) | Hosts::Name(_) => Ok(nodes),
-        Hosts::Network(network) if network.prefix_len() > 0 => Ok(nodes),
-        Hosts::Network(_) | Hosts::Any => Err(format!(
+        HostSet::Ip(_) | HostSet::Name(_) => Ok(nodes),
+        HostSet::Network(network) if network.prefix_len() > 0 => Ok(nodes),
+        HostSet::Network(_) | HostSet::Any => Err(format!(
             "{nodes} would let clients reach every host through the gate; name the nodes, or their network"
         )),
     }
 }
 
-impl BackendKeys {
-    fn check(self, reader: &mut Reader) -> Option<TcpUpstreamKeys> {
+impl TcpBackendKeys {
+    fn check(self, reader: &mut ConfigReader) -> Option<TcpUpstreamKeys> {
         if self.store_may_close && self.after_close == AfterClose::InDoubt {
             let message = "can't be true together with after_close: in_doubt, which says that the store works on after it has closed; keep one of them";
             reader.problem_at_key(&self.places, "store_may_close", message);
@@ -111,14 +111,14 @@ impl BackendKeys {
         })
     }
 
-    fn url(&self, reader: &mut Reader) -> Option<Url> {
+    fn url(&self, reader: &mut ConfigReader) -> Option<UpstreamUrl> {
         let places = &self.places;
         let Some(destinations) = &self.destinations else {
             if self.url.is_none() {
-                let cure = "write it as url: tcp://HOST:PORT, or list the nodes of a cluster in destinations";
+                let hint = "write it as url: tcp://HOST:PORT, or list the nodes of a cluster in destinations";
                 reader.problem(
                     places.at,
-                    format!("{} lacks the key \"url\"; {cure}", places.name()),
+                    format!("{} lacks the key \"url\"; {hint}", places.name()),
                 );
             }
             return self.url.clone();
@@ -129,42 +129,42 @@ impl BackendKeys {
             return None;
         }
         // The order means nothing, and a reload compares URLs.
-        let mut all: Vec<String> = destinations.iter().map(Addresses::to_string).collect();
+        let mut all: Vec<String> = destinations.iter().map(AddressSet::to_string).collect();
         all.sort_unstable();
         let (scheme, host) = ("tcp", all.join(","));
-        let target = Target::Tcp { host, port: 0 };
-        Some(Url { scheme, target })
+        let target = UpstreamTarget::Tcp { host, port: 0 };
+        Some(UpstreamUrl { scheme, target })
     }
 }
 
-// `Kind` and `Section` are part of the public API of this type. `BackendKeys` reads the keys.
-impl Kind for TcpUpstreamKeys {
+// `ValueKind` and `ConfigSection` are part of the public API of this type. `TcpBackendKeys` reads the keys.
+impl ValueKind for TcpUpstreamKeys {
     type Value = TcpUpstreamKeys;
 
-    fn shape() -> Shape {
-        BackendKeys::shape()
+    fn shape() -> ValueShape {
+        TcpBackendKeys::shape()
     }
 
-    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<TcpUpstreamKeys> {
-        BackendKeys::read(reader, item)
+    fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<TcpUpstreamKeys> {
+        TcpBackendKeys::read(reader, item)
     }
 }
 
-impl Section for TcpUpstreamKeys {
-    const WHAT: &'static str = BackendKeys::WHAT;
+impl ConfigSection for TcpUpstreamKeys {
+    const WHAT: &'static str = TcpBackendKeys::WHAT;
 
-    fn keys() -> Vec<Key> {
-        BackendKeys::keys()
+    fn keys() -> Vec<KeyDefinition> {
+        TcpBackendKeys::keys()
     }
 
-    fn read_keys(reader: &mut Reader, map: &Map<'_>) -> Option<TcpUpstreamKeys> {
-        BackendKeys::read_keys(reader, map)?.check(reader)
+    fn read_keys(reader: &mut ConfigReader, map: &KeyMap<'_>) -> Option<TcpUpstreamKeys> {
+        TcpBackendKeys::read_keys(reader, map)?.check(reader)
     }
 }
 
 impl TcpUpstreamKeys {
     /// Checks that one raise ends the older sessions to all nodes. `places` are those of the rule.
-    pub(super) fn check_rule(&self, reader: &mut Reader, rule: &TcpRule, places: &Places) {
+    pub(super) fn check_rule(&self, reader: &mut ConfigReader, rule: &TcpRule, places: &KeyPlaces) {
         if self.destinations.is_empty() {
             return;
         }
@@ -184,7 +184,7 @@ impl TcpUpstreamKeys {
                 "{ preface: true }, because the first line names the node",
             ),
             (
-                rule.missing == Missing::Deny,
+                rule.missing == MissingTokenPolicy::Deny,
                 "missing",
                 "deny, or clients without a token could reach the nodes",
             ),
@@ -205,7 +205,7 @@ impl TcpUpstreamKeys {
             reader.warn(at, message);
         }
         for nodes in &self.destinations {
-            if matches!(nodes.hosts, Hosts::Network(network) if is_local(network.network())) {
+            if matches!(nodes.hosts, HostSet::Network(network) if is_local(network.network())) {
                 let message = format!(
                     "{path}: {nodes} has no effect; list each loopback or link-local address as IP:PORT"
                 );

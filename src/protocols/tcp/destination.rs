@@ -7,19 +7,22 @@ use futures_util::stream::FuturesUnordered;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
-use super::Gate;
+use super::TcpGate;
 use crate::base::Reason;
-use crate::base::addresses::{Addresses, canonical};
-use crate::config::{Target, Upstream, Url};
+use crate::base::addresses::{AddressSet, canonical};
+use crate::config::{UpstreamConfig, UpstreamTarget, UpstreamUrl};
 use crate::gate::admission::Refusal;
-use crate::gate::upstream::{Amiss, probe};
-use crate::wire::destination::Destination;
+use crate::gate::upstream::{UpstreamProbeError, probe};
+use crate::wire::destination::PrefaceDestination;
 
-impl Gate {
+impl TcpGate {
     /// The node that a session has asked for. `None` if it goes to `upstream.url`.
-    pub(super) async fn node(&self, asked: Option<Destination>) -> Result<Option<SocketAddr>, Refusal> {
+    pub(super) async fn node(
+        &self,
+        asked: Option<PrefaceDestination>,
+    ) -> Result<Option<SocketAddr>, Refusal> {
         let is_cluster = !self.destinations().is_empty();
-        let Some(Destination { address, is_only }) = asked else {
+        let Some(PrefaceDestination { address, is_only }) = asked else {
             let detail =
                 "the session names no node, but the listener has upstream.destinations; use hold --catch";
             return if is_cluster {
@@ -45,36 +48,40 @@ impl Gate {
     }
 
     /// Tests the one backend, or each node that is listed as `HOST:PORT`.
-    pub(super) async fn probe_backend(&self) -> Result<(), Amiss> {
-        let upstream: &Upstream = &self.listener.upstream;
+    pub(super) async fn probe_backend(&self) -> Result<(), UpstreamProbeError> {
+        let upstream: &UpstreamConfig = &self.listener.upstream;
         if self.destinations().is_empty() {
             return probe(upstream).await;
         }
         let nodes = self.destinations().iter().filter(|nodes| nodes.is_one_server());
-        for url in nodes.filter_map(|node| Url::of_address(&node.to_string())) {
-            probe(&upstream.at(&url)).await.map_err(|amiss| Amiss {
-                problem: format!("{url}: {}", amiss.problem).into(),
-                advice: "; start this node, or correct upstream.destinations",
-            })?;
+        for url in nodes.filter_map(|node| UpstreamUrl::of_address(&node.to_string())) {
+            probe(&upstream.at(&url))
+                .await
+                .map_err(|probe_error| UpstreamProbeError {
+                    problem: format!("{url}: {}", probe_error.problem).into(),
+                    advice: "; start this node, or correct upstream.destinations",
+                })?;
         }
         Ok(())
     }
 
-    fn destinations(&self) -> &[Addresses] {
+    fn destinations(&self) -> &[AddressSet] {
         &self.settings.keys.upstream.destinations
     }
 
     async fn is_backend(&self, address: SocketAddr) -> bool {
         match &self.listener.upstream.url.target {
-            Target::Tcp { host, port } => *port == address.port() && self.resolves_to(host, address).await,
-            Target::Unix { .. } => false,
+            UpstreamTarget::Tcp { host, port } => {
+                *port == address.port() && self.resolves_to(host, address).await
+            }
+            UpstreamTarget::Unix { .. } => false,
         }
     }
 
     async fn lists(&self, address: SocketAddr) -> bool {
         // Whoever controls a name, or has a host in a listed network, must not reach the gate's own machine.
         let is_exact =
-            |nodes: &Addresses| nodes.is_one_host() && nodes.name().is_none_or(|name| name == "localhost");
+            |nodes: &AddressSet| nodes.is_one_host() && nodes.name().is_none_or(|name| name == "localhost");
         let mut lookups = FuturesUnordered::new();
         for nodes in self.destinations() {
             if !nodes.has_port(address.port()) || is_local(address.ip()) && !is_exact(nodes) {

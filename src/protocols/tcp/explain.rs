@@ -1,13 +1,19 @@
 //! `fencegate explain` for raw TCP: says what the gate would do with a session that names this resource and
 //! presents this token, at the places where its rule looks.
 
-use super::Settings;
-use crate::config::Listener;
-use crate::decide::rules::{BY_LOCK, Opening, Scratch, Sender, TcpResource, TcpRule, TcpToken};
-use crate::gate::{Asked, Lines, Unit};
+use super::TcpSettings;
+use crate::config::ListenerConfig;
+use crate::decide::rules::{
+    BY_LOCK, ClientIdentity, RuleScratch, SessionOpening, TcpResource, TcpRule, TcpToken,
+};
+use crate::gate::{ExplainOutput, ExplainQuery, VerdictUnit};
 
 /// Explains the session that is asked about.
-pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Result<String, String> {
+pub fn explain(
+    listener: &ListenerConfig,
+    settings: &TcpSettings,
+    asked: &ExplainQuery,
+) -> Result<String, String> {
     let Some(labels) = asked.labels().filter(|_| asked.words.is_empty()) else {
         return Err(format!(
             "listener {:?} uses raw TCP: a session has no method, URL or fields; describe the session with --resource and --token",
@@ -15,20 +21,25 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
         ));
     };
     let rule = &settings.rule;
-    if labels.name_a_lock() && !rule.reads_preface() {
+    if labels.names_a_lock() && !rule.reads_preface() {
         return Err("only a preface can name a lock, and this listener's rule reads none".into());
     }
     let token = asked.token.as_deref().or(labels.tokens.as_ref().map(|_| BY_LOCK));
     let (tlvs, preface) = presented(rule, asked.resource.as_deref(), token)?;
-    let opening = Opening { tlvs: &tlvs, preface };
-    let mut scratch = Scratch::default();
-    rule.extract(&opening, &labels, &Sender::at(asked.from), &mut scratch.claims);
-    let mut lines = Lines::about(listener);
+    let opening = SessionOpening { tlvs: &tlvs, preface };
+    let mut scratch = RuleScratch::default();
+    rule.extract(
+        &opening,
+        &labels,
+        &ClientIdentity::at(asked.from),
+        &mut scratch.claims,
+    );
+    let mut lines = ExplainOutput::about(listener);
     lines.add("session", &opens_with(listener, settings));
     lines.add("rule", &format!("{}: takes every session", rule.name));
     lines.add_claims(&scratch, scratch.claims.objection().and(asked.token.as_deref()));
     lines.add_verdict(
-        Unit::Session,
+        VerdictUnit::Session,
         &scratch.claims,
         Some(rule),
         "passes without a fence",
@@ -36,16 +47,16 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
     Ok(lines.0)
 }
 
-type Tlvs<'a> = Vec<(u8, &'a [u8])>;
-type Preface<'a> = Option<(&'a str, Option<&'a str>)>;
+type ExplainedTlvs<'a> = Vec<(u8, &'a [u8])>;
+type ExplainedPreface<'a> = Option<(&'a str, Option<&'a str>)>;
 
 /// The TLVs and the preface that a client would send for this resource and this token.
 fn presented<'a>(
     rule: &TcpRule,
     resource: Option<&'a str>,
     token: Option<&'a str>,
-) -> Result<(Tlvs<'a>, Preface<'a>), String> {
-    let mut tlvs = Tlvs::new();
+) -> Result<(ExplainedTlvs<'a>, ExplainedPreface<'a>), String> {
+    let mut tlvs = ExplainedTlvs::new();
     for fence in &rule.fences {
         if let (TcpResource::Tlv(kind), Some(name)) = (&fence.resource, resource) {
             tlvs.push((*kind, name.as_bytes()));
@@ -62,7 +73,7 @@ fn presented<'a>(
     }
 }
 
-fn opens_with(listener: &Listener, settings: &Settings) -> String {
+fn opens_with(listener: &ListenerConfig, settings: &TcpSettings) -> String {
     let mut parts = Vec::new();
     if settings.accept_proxy {
         parts.push("a PROXY header");

@@ -21,137 +21,162 @@ use std::sync::Arc;
 use tokio::net::TcpStream;
 
 pub use self::backend::ProxyProtocol;
-use self::opening::{Failed, Opening};
-pub use self::settings::{Limits, Settings, TcpKeys};
-use crate::base::Idle;
-use crate::config::{Configured, Listener, Reader};
-use crate::decide::rules::{Scratch, TcpRule};
+use self::opening::{OpenedConnection, OpeningError};
+pub use self::settings::{TcpKeys, TcpLimits, TcpSettings};
+use crate::base::IdleFlag;
+use crate::config::{CheckedListener, ConfigReader, ListenerConfig};
+use crate::decide::rules::{RuleScratch, TcpRule};
 use crate::gate::admission::{self, Refusal};
-use crate::gate::upstream::{Amiss, Pool};
-use crate::gate::{self, Asked, CurrentGate, Origin, Protocol, TrackedSession};
-use crate::net::Stream;
+use crate::gate::upstream::{UpstreamPool, UpstreamProbeError};
+use crate::gate::{self, ClientOrigin, CurrentGate, ExplainQuery, Protocol, TrackedSession};
+use crate::net::NetStream;
 use crate::observe::recent::traffic;
-use crate::observe::statement::Stated;
-use crate::observe::{Decisions, events};
+use crate::observe::statement::RawStatement;
+use crate::observe::{DecisionCounters, events};
+#[doc(hidden)]
+pub use crate::released::names::protocols::tcp::*;
 
 /// Any protocol over TCP.
 #[derive(Debug)]
 pub struct Tcp;
 
-type Gate = gate::Gate<Tcp>;
+type TcpGate = gate::Gate<Tcp>;
 
 impl Protocol for Tcp {
     const WORD: &'static str = "tcp";
     const ABOUT: &'static str = "Clients speak any protocol over TCP. The session as a whole is fenced.";
     const JUDGES_SESSIONS_ONCE: bool = true;
     type Keys = TcpKeys;
-    type Settings = Settings;
+    type Settings = TcpSettings;
     type Rules = TcpRule;
-    type Core = Pool;
+    type Core = UpstreamPool;
 
-    fn check(reader: &mut Reader, keys: TcpKeys) -> Option<Configured<Settings>> {
+    fn check(reader: &mut ConfigReader, keys: TcpKeys) -> Option<CheckedListener<TcpSettings>> {
         settings::check(reader, keys)
     }
 
-    fn rules(settings: &Settings) -> &Arc<TcpRule> {
+    fn rules(settings: &TcpSettings) -> &Arc<TcpRule> {
         &settings.rule
     }
 
-    fn max_waiting(settings: &Settings) -> usize {
+    fn max_waiting(settings: &TcpSettings) -> usize {
         settings.keys.limits.max_waiting
     }
 
-    fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Result<String, String> {
+    fn explain(
+        listener: &ListenerConfig,
+        settings: &TcpSettings,
+        asked: &ExplainQuery,
+    ) -> Result<String, String> {
         explain::explain(listener, settings, asked)
     }
 
-    fn core(gate: &Gate) -> Pool {
+    fn core(gate: &TcpGate) -> UpstreamPool {
         gate.pool()
     }
 
-    async fn probe(gate: &Gate) -> Result<(), Amiss> {
+    async fn probe(gate: &TcpGate) -> Result<(), UpstreamProbeError> {
         gate.probe_backend().await
     }
 
     /// A session ends under the gate that it began with.
-    fn follows(_gate: &Gate, _new: &Gate) -> bool {
+    fn follows(_gate: &TcpGate, _new: &TcpGate) -> bool {
         false
     }
 
-    async fn serve(current_gate: CurrentGate<Self>, socket: TcpStream, peer: SocketAddr, idle: Arc<Idle>) {
+    async fn serve(
+        current_gate: CurrentGate<Self>,
+        socket: TcpStream,
+        peer: SocketAddr,
+        idle: Arc<IdleFlag>,
+    ) {
         let serving = current_gate.get();
         serve(&serving.gate, &serving.core, socket, peer, &idle).await;
     }
 }
 
-impl Gate {
+impl TcpGate {
     /// The counters of the one rule.
-    fn counters(&self) -> &Decisions {
+    fn counters(&self) -> &DecisionCounters {
         self.decisions(Some(0))
     }
 
     /// Counts and logs the refusal of a session, and resets its client.
-    fn refuse(&self, client: Option<Stream>, who: Origin, stated: &Stated, refusal: &Refusal) {
+    fn refuse(
+        &self,
+        client: Option<NetStream>,
+        origin: ClientOrigin,
+        stated: &RawStatement,
+        refusal: &Refusal,
+    ) {
         self.counters().count_refused(refusal.reason, false);
-        self.report(who, stated, refusal, false);
+        self.report(origin, stated, refusal, false);
         if let Some(client) = client {
             client.reset();
         }
     }
 
     /// Logs a refusal. `observed`: the rule only observes, and the session goes on.
-    fn report(&self, who: Origin, stated: &Stated, refusal: &Refusal, observed: bool) {
+    fn report(&self, origin: ClientOrigin, stated: &RawStatement, refusal: &Refusal, observed: bool) {
         let keeper = self.current_keeper.get();
-        let event = events::Refusal {
+        let event = events::RefusalDetails {
             rule: Some(&self.settings.rule.name),
             observed,
-            peer: who.via(),
-            ..refusal.event(&self.listener.name, who.client(), &keeper)
+            peer: origin.via(),
+            ..refusal.event(&self.listener.name, origin.client(), &keeper)
         };
-        self.count_kind_of_refusal(traffic::Subject::Other, Some(0), true, &event);
+        self.count_kind_of_refusal(traffic::RequestSubject::Other, Some(0), true, &event);
         admission::report(&self.metrics, &keeper, stated, true, event);
     }
 }
 
 /// What is known of a session besides its bytes.
-struct Subject<'a> {
-    gate: &'a Arc<Gate>,
-    pool: &'a Pool,
-    who: Origin,
+struct TcpSessionContext<'a> {
+    gate: &'a Arc<TcpGate>,
+    pool: &'a UpstreamPool,
+    origin: ClientOrigin,
     /// The resources that the session names, and their tokens.
-    scratch: Scratch,
+    scratch: RuleScratch,
     /// Who the preface says the client is.
-    stated: Stated,
+    stated: RawStatement,
     tracked: TrackedSession,
 }
 
-async fn serve(gate: &Arc<Gate>, pool: &Pool, socket: TcpStream, peer: SocketAddr, idle: &Idle) {
+async fn serve(
+    gate: &Arc<TcpGate>,
+    pool: &UpstreamPool,
+    socket: TcpStream,
+    peer: SocketAddr,
+    idle: &IdleFlag,
+) {
     // No session has begun: a stop may end the connection at any moment.
-    idle.rest();
+    idle.set_idle();
     if gate.phase.is_closed() {
         return;
     }
     let tracked = gate.phase.sessions.track(&gate.listener);
-    let mut who = Origin::at(peer);
-    let opened = Opening::read(gate, socket, &mut who).await;
-    if !idle.wake() {
+    let mut origin = ClientOrigin::at(peer);
+    let opened = OpenedConnection::read(gate, socket, &mut origin).await;
+    if !idle.begin_request() {
         return;
     }
     match opened {
         Ok(opening) => {
-            let scratch = Scratch::default();
-            let subject = Subject {
+            let scratch = RuleScratch::default();
+            let context = TcpSessionContext {
                 gate,
                 pool,
-                who,
+                origin,
                 scratch,
-                stated: Stated::default(),
+                stated: RawStatement::default(),
                 tracked,
             };
-            subject.serve(opening).await;
+            context.serve(opening).await;
         }
-        Err(Failed::Ended) => {}
-        Err(Failed::Handshake(why)) => gate.note_failed_handshake(peer, Some(who.client()), &why),
-        Err(Failed::Refused(client, refusal)) => gate.refuse(Some(client), who, Stated::NOTHING, &refusal),
+        Err(OpeningError::Ended) => {}
+        Err(OpeningError::Handshake(why)) => gate.record_failed_handshake(peer, Some(origin.client()), &why),
+        Err(OpeningError::Refused(client, refusal)) => {
+            gate.refuse(Some(client), origin, RawStatement::NOTHING, &refusal)
+        }
     }
 }

@@ -18,36 +18,36 @@ use std::time::Instant;
 
 use self::relay_buf::RelayBuf;
 use self::store_end::StoreEnd;
-use super::{Settings, Subject};
-use crate::base::{Buf, Reason};
-use crate::gate::upstream::{Conn, Sent};
+use super::{TcpSessionContext, TcpSettings};
+use crate::base::{ByteBuf, Reason};
+use crate::gate::upstream::{SendOutcome, UpstreamConn};
 use crate::gate::{OUTDATED, OpenSession};
-use crate::marks::keeper::{Cut, Flight, LapseWaiter, Watch};
-use crate::net::{Alarm, SlowReader, Stream};
+use crate::marks::keeper::{ExpiryWaiter, Flight, FlightCut, FlightWatch};
+use crate::net::{DeadlineTimer, NetStream, SlowReader};
 
 /// A session that is admitted and connected.
-pub struct Session<'a, 'k> {
-    subject: &'a Subject<'a>,
+pub struct TcpSession<'a, 'k> {
+    context: &'a TcpSessionContext<'a>,
     /// Tells that a reload ends the session. `None` once it has done so.
-    open: Option<&'a OpenSession<Settings>>,
+    open: Option<&'a OpenSession<TcpSettings>>,
     /// `None` once the client has left or was reset.
-    client: Option<Stream>,
-    conn: Conn,
+    client: Option<NetStream>,
+    conn: UpstreamConn,
     /// `None` once both sides have ended. The client may then still read the rest of the backend's bytes.
     flight: Option<Flight<'k>>,
     /// Bytes from the client.
     outbox: RelayBuf,
     /// Bytes from the backend.
     reply: RelayBuf,
-    up: Up,
-    down: Down,
+    to_backend: ToBackendState,
+    to_client: ToClientState,
     /// Wakes this task when a fence of the flight shuts.
-    watch: Option<Watch<'k>>,
+    watch: Option<FlightWatch<'k>>,
     /// Whether the flight was committed when `watch` was made.
     watched_as: bool,
     /// Wakes this task when this instance ceases to be the owner.
-    lapse: Option<LapseWaiter>,
-    alarm: Alarm,
+    expiry_waiter: Option<ExpiryWaiter>,
+    alarm: DeadlineTimer,
     /// When bytes were moved last.
     moved_at: Instant,
     /// These two extend `idle_timeout` while a side reads what the kernel has for it.
@@ -65,7 +65,7 @@ pub struct Session<'a, 'k> {
 
 /// The direction to the backend.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Up {
+enum ToBackendState {
     Open,
     /// No more is read. The bytes that were read are still sent.
     Ending,
@@ -77,56 +77,56 @@ enum Up {
 
 /// The direction to the client.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Down {
+enum ToClientState {
     Open,
     /// The backend has closed its side.
     Ended(StoreEnd),
     /// The client has got the end too.
-    Told(StoreEnd),
+    Forwarded(StoreEnd),
 }
 
 /// Why a session can't go on.
-enum Stop {
-    Cut(Cut),
+enum TcpRelayError {
+    Cut(FlightCut),
     Broken(Reason, String),
 }
 
-impl Stop {
-    fn backend_broke(error: &io::Error) -> Stop {
+impl TcpRelayError {
+    fn backend_broke(error: &io::Error) -> TcpRelayError {
         let why = format!("the store's connection broke: {error}");
-        Stop::Broken(Reason::UpstreamFailed, why)
+        TcpRelayError::Broken(Reason::UpstreamFailed, why)
     }
 }
 
 /// After so many rounds in which bytes were moved, other tasks get their turn.
 const BUSY_MAX: u32 = 16;
 
-impl<'a, 'k> Session<'a, 'k> {
+impl<'a, 'k> TcpSession<'a, 'k> {
     /// A session that begins now. The bytes in `outbox` go to the backend first, and those in `reply` to the client.
     pub fn new(
-        (subject, open): (&'a Subject<'a>, &'a OpenSession<Settings>),
-        mut client: Stream,
-        conn: Conn,
+        (context, open): (&'a TcpSessionContext<'a>, &'a OpenSession<TcpSettings>),
+        mut client: NetStream,
+        conn: UpstreamConn,
         flight: Flight<'k>,
-        (outbox, reply): (Buf, Buf),
+        (outbox, reply): (ByteBuf, ByteBuf),
     ) -> Self {
         // If this process is killed, the client must not take that for an end in order.
         client.reset_on_drop();
         conn.stream().keep_alive();
-        Session {
-            subject,
+        TcpSession {
+            context,
             open: Some(open),
             client: Some(client),
             conn,
             flight: Some(flight),
             outbox: outbox.into(),
             reply: reply.into(),
-            up: Up::Open,
-            down: Down::Open,
+            to_backend: ToBackendState::Open,
+            to_client: ToClientState::Open,
             watch: None,
             watched_as: false,
-            lapse: None,
-            alarm: Alarm::default(),
+            expiry_waiter: None,
+            alarm: DeadlineTimer::default(),
             moved_at: Instant::now(),
             client_reader: SlowReader::default(),
             backend_reader: SlowReader::default(),
@@ -139,14 +139,14 @@ impl<'a, 'k> Session<'a, 'k> {
 
     /// Runs the session until it ends.
     pub async fn run(mut self) {
-        let mut closing = pin!(self.subject.gate.phase.closing());
+        let mut closing = pin!(self.context.gate.phase.closing());
         // This comes before the first look at the phase, so that the closing is not missed.
         closing.as_mut().enable();
         let mut busy = 0;
         loop {
             let moved = match self.step() {
                 Ok(moved) => moved,
-                Err(Stop::Cut(cut)) => match self.cut(cut) {
+                Err(TcpRelayError::Cut(cut)) => match self.cut(cut) {
                     Ok(()) => true,
                     Err(stop) => return self.end(stop),
                 },
@@ -172,7 +172,7 @@ impl<'a, 'k> Session<'a, 'k> {
     }
 
     /// Moves the bytes that can be moved, from and to each side.
-    fn step(&mut self) -> Result<bool, Stop> {
+    fn step(&mut self) -> Result<bool, TcpRelayError> {
         if self.open.take_if(|open| open.is_outdated()).is_some() {
             self.end_outdated()?;
         }
@@ -187,20 +187,20 @@ impl<'a, 'k> Session<'a, 'k> {
 
     fn wants_client(&self) -> bool {
         // It reads no more before all is sent, because a cut throws away bytes that were read and not sent.
-        self.up == Up::Open && self.outbox.is_empty()
+        self.to_backend == ToBackendState::Open && self.outbox.is_empty()
     }
 
-    fn pull_client(&mut self) -> Result<bool, Stop> {
+    fn pull_client(&mut self) -> Result<bool, TcpRelayError> {
         if !self.wants_client() {
             return Ok(false);
         }
         let (Some(client), Some(flight)) = (&mut self.client, &self.flight) else {
             return Ok(false);
         };
-        flight.check().map_err(Stop::Cut)?;
+        flight.check().map_err(TcpRelayError::Cut)?;
         match self.outbox.read_client(client) {
             Ok(0) => {
-                self.up = Up::Ending;
+                self.to_backend = ToBackendState::Ending;
                 Ok(true)
             }
             Ok(_) => Ok(true),
@@ -214,8 +214,8 @@ impl<'a, 'k> Session<'a, 'k> {
         }
     }
 
-    fn push_backend(&mut self) -> Result<bool, Stop> {
-        if !matches!(self.up, Up::Open | Up::Ending) {
+    fn push_backend(&mut self) -> Result<bool, TcpRelayError> {
+        if !matches!(self.to_backend, ToBackendState::Open | ToBackendState::Ending) {
             return Ok(false);
         }
         let mut moved = false;
@@ -223,42 +223,45 @@ impl<'a, 'k> Session<'a, 'k> {
             && !self.outbox.is_empty()
         {
             // A stop can begin as soon as the backend has these bytes.
-            self.subject.tracked.set_at_rest(false);
-            match self.outbox.carry(&mut self.conn, flight, self.client.as_ref()) {
-                Sent::All | Sent::Part => moved = true,
-                Sent::Blocked => {}
-                Sent::Cut(cut) => return Err(Stop::Cut(cut)),
-                Sent::Broken(error) => {
+            self.context.tracked.set_idle(false);
+            match self
+                .outbox
+                .write_backend(&mut self.conn, flight, self.client.as_ref())
+            {
+                SendOutcome::All | SendOutcome::Part => moved = true,
+                SendOutcome::Blocked => {}
+                SendOutcome::Cut(cut) => return Err(TcpRelayError::Cut(cut)),
+                SendOutcome::Broken(error) => {
                     // It may have sent the reason before it closed.
                     tracing::debug!(%error, "the rest of a session's data can't be sent to the store");
                     self.outbox.clear();
-                    self.up = Up::Refused;
+                    self.to_backend = ToBackendState::Refused;
                     return Ok(true);
                 }
             }
         }
-        if self.up == Up::Ending && self.outbox.is_empty() {
+        if self.to_backend == ToBackendState::Ending && self.outbox.is_empty() {
             self.end_writes()?;
             moved = true;
         }
         Ok(moved)
     }
 
-    fn end_writes(&mut self) -> Result<(), Stop> {
+    fn end_writes(&mut self) -> Result<(), TcpRelayError> {
         self.conn
             .end_writes()
-            .map_err(|error| Stop::backend_broke(&error))?;
-        self.up = Up::Ended(Instant::now());
+            .map_err(|error| TcpRelayError::backend_broke(&error))?;
+        self.to_backend = ToBackendState::Ended(Instant::now());
         Ok(())
     }
 
     // ---- backend → client
 
     fn wants_backend(&self) -> bool {
-        self.down == Down::Open && (self.reply.is_empty() || self.client.is_none())
+        self.to_client == ToClientState::Open && (self.reply.is_empty() || self.client.is_none())
     }
 
-    fn pull_backend(&mut self) -> Result<bool, Stop> {
+    fn pull_backend(&mut self) -> Result<bool, TcpRelayError> {
         if !self.wants_backend() {
             return Ok(false);
         }
@@ -272,7 +275,7 @@ impl<'a, 'k> Session<'a, 'k> {
             }
             Ok(_) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
-            Err(error) => Err(Stop::backend_broke(&error)),
+            Err(error) => Err(TcpRelayError::backend_broke(&error)),
         }
     }
 
@@ -282,7 +285,7 @@ impl<'a, 'k> Session<'a, 'k> {
         };
         let mut moved = false;
         if !self.reply.is_empty() {
-            match self.reply.give(client, self.conn.stream()) {
+            match self.reply.write_client(client, self.conn.stream()) {
                 Ok(_) => moved = true,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(_) => {
@@ -291,14 +294,14 @@ impl<'a, 'k> Session<'a, 'k> {
                 }
             }
         }
-        if let Down::Ended(end) = self.down
+        if let ToClientState::Ended(end) = self.to_client
             && self.reply.is_empty()
         {
             // If the backend has refused bytes, the client must not see an end in order.
-            if self.up != Up::Refused && client.end_writes().is_err() {
+            if self.to_backend != ToBackendState::Refused && client.end_writes().is_err() {
                 self.drop_client();
             }
-            self.down = Down::Told(end);
+            self.to_client = ToClientState::Forwarded(end);
             return true;
         }
         moved
@@ -312,49 +315,49 @@ impl<'a, 'k> Session<'a, 'k> {
             client.reset();
         }
         self.reply.clear();
-        if self.up == Up::Open {
-            self.up = Up::Ending;
+        if self.to_backend == ToBackendState::Open {
+            self.to_backend = ToBackendState::Ending;
         }
     }
 
     /// A newer holder has come, or this instance is not the owner any more.
-    fn cut(&mut self, cut: Cut) -> Result<(), Stop> {
+    fn cut(&mut self, cut: FlightCut) -> Result<(), TcpRelayError> {
         if !self.is_committed() {
-            return Err(Stop::Cut(cut));
+            return Err(TcpRelayError::Cut(cut));
         }
-        if let Cut::NotOwner = cut {
+        if let FlightCut::NotOwner = cut {
             let why = "this gate stopped being the owner".into();
-            return Err(Stop::Broken(Reason::NotOwner, why));
+            return Err(TcpRelayError::Broken(Reason::NotOwner, why));
         }
         (self.watch, self.was_cut) = (None, true);
         // It is logged now, and the backend's end is waited for.
-        self.subject.refuse_cut(None, cut);
+        self.context.refuse_cut(None, cut);
         if !self.outbox.is_empty() {
             let why = "the store had not yet accepted all of the client's data".into();
-            return Err(Stop::Broken(Reason::StaleToken, why));
+            return Err(TcpRelayError::Broken(Reason::StaleToken, why));
         }
-        if self.down != Down::Open {
+        if self.to_client != ToClientState::Open {
             let why = "the store had already closed its side of the connection".into();
-            return Err(Stop::Broken(Reason::StaleToken, why));
+            return Err(TcpRelayError::Broken(Reason::StaleToken, why));
         }
         self.drop_client();
-        match self.up {
-            Up::Open | Up::Ending => self.end_writes(),
-            Up::Ended(_) => {
-                self.up = Up::Ended(Instant::now());
+        match self.to_backend {
+            ToBackendState::Open | ToBackendState::Ending => self.end_writes(),
+            ToBackendState::Ended(_) => {
+                self.to_backend = ToBackendState::Ended(Instant::now());
                 Ok(())
             }
-            Up::Refused => Ok(()),
+            ToBackendState::Refused => Ok(()),
         }
     }
 
     /// A reload ends the session. If its fences wait for it, the backend reads an end, which leaves no doubt.
-    fn end_outdated(&mut self) -> Result<(), Stop> {
+    fn end_outdated(&mut self) -> Result<(), TcpRelayError> {
         let is_fenced = self.flight.as_ref().is_some_and(Flight::is_fenced_write);
         if !is_fenced || !self.is_committed() || !self.outbox.is_empty() {
-            return Err(Stop::Broken(Reason::Draining, OUTDATED.into()));
+            return Err(TcpRelayError::Broken(Reason::Draining, OUTDATED.into()));
         }
-        self.subject.broke(None, OUTDATED, false);
+        self.context.log_broken(None, OUTDATED, false);
         self.drop_client();
         Ok(())
     }
@@ -365,7 +368,9 @@ impl<'a, 'k> Session<'a, 'k> {
 
     /// Ends the flight once both sides have ended. The client may take longer to read the rest.
     fn settle(&mut self) {
-        let (Up::Ended(_), Down::Ended(end) | Down::Told(end)) = (self.up, self.down) else {
+        let (ToBackendState::Ended(_), ToClientState::Ended(end) | ToClientState::Forwarded(end)) =
+            (self.to_backend, self.to_client)
+        else {
             return;
         };
         self.watch = None;
@@ -376,49 +381,53 @@ impl<'a, 'k> Session<'a, 'k> {
 
     /// Whether both sides have ended, and the client has got everything.
     fn is_over(&self) -> bool {
-        let client_has_all = match self.down {
-            Down::Open => false,
-            Down::Ended(_) => self.client.is_none(),
-            Down::Told(_) => true,
+        let client_has_all = match self.to_client {
+            ToClientState::Open => false,
+            ToClientState::Ended(_) => self.client.is_none(),
+            ToClientState::Forwarded(_) => true,
         };
-        client_has_all && matches!(self.up, Up::Ended(_) | Up::Refused)
+        client_has_all
+            && matches!(
+                self.to_backend,
+                ToBackendState::Ended(_) | ToBackendState::Refused
+            )
     }
 
     fn finish(mut self) {
-        if self.up == Up::Refused {
+        if self.to_backend == ToBackendState::Refused {
             let why = "the store stopped accepting the session's data".into();
-            return self.end(Stop::Broken(Reason::UpstreamFailed, why));
+            return self.end(TcpRelayError::Broken(Reason::UpstreamFailed, why));
         }
         self.conn.close();
         if let Some(client) = self.client.take() {
             client.forgive();
             client.close();
         }
-        self.outbox.rest();
-        self.reply.rest();
+        self.outbox.release();
+        self.reply.release();
     }
 
     /// Breaks the session off.
-    fn end(mut self, stop: Stop) {
+    fn end(mut self, stop: TcpRelayError) {
         let (client, in_doubt) = (self.client.take(), self.is_committed());
         self.watch = None;
         // This resets the backend's connection. It comes before the doubt begins, because the kernel could
         // send bytes until then.
         drop(self.conn);
         let reason = match &stop {
-            Stop::Cut(_) => Reason::StaleToken,
-            Stop::Broken(reason, _) => *reason,
+            TcpRelayError::Cut(_) => Reason::StaleToken,
+            TcpRelayError::Broken(reason, _) => *reason,
         };
-        self.subject.gate.upstream_failures().count(reason);
+        self.context.gate.upstream_failures().count(reason);
         if let Some(flight) = self.flight.take() {
-            if let Down::Ended(end) | Down::Told(end) = self.down {
-                end.explain_doubt(self.subject, &flight);
+            if let ToClientState::Ended(end) | ToClientState::Forwarded(end) = self.to_client {
+                end.explain_doubt(self.context, &flight);
             }
-            self.subject.lose(flight, reason.as_str());
+            self.context.lose(flight, reason.as_str());
         }
         match stop {
-            Stop::Cut(cut) => self.subject.refuse_cut(client, cut),
-            Stop::Broken(_, why) => self.subject.broke(client, &why, in_doubt),
+            TcpRelayError::Cut(cut) => self.context.refuse_cut(client, cut),
+            TcpRelayError::Broken(_, why) => self.context.log_broken(client, &why, in_doubt),
         }
     }
 }

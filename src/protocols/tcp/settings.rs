@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use super::backend::{ProxyProtocol, TcpUpstreamKeys};
 use crate::config::{
-    Configured, Count, Either, Flag, Form, FormatKeys, HeadSize, List, ListenerKeys, Optional, Placed,
-    Places, Positive, ReadRule, Reader, TermKeys, Tlv, True, accept_proxy, build_rules, fences_of,
+    CheckedListener, CommonRuleKeys, ConfigReader, Count, Either, Flag, FormatKeys, HeadSize, KeyPlaces,
+    List, ListenerKeys, Optional, ParsedRule, PlacedValue, Positive, ScalarForm, Tlv, True, accept_proxy,
+    build_rules, fences_of,
 };
-use crate::decide::rules::{Action, Former, TcpFence, TcpResource, TcpRule, TcpToken};
+use crate::decide::rules::{FormerRules, RuleAction, TcpFence, TcpResource, TcpRule, TcpToken};
 use crate::{scalars, section};
 
 /// The checked keys of a listener of raw TCP.
 #[derive(Debug)]
-pub struct Settings {
+pub struct TcpSettings {
     /// The keys, as they are read.
     pub keys: TcpKeys,
     /// Whether each connection begins with a PROXY header.
@@ -31,15 +32,15 @@ section! {
         /// it.
         accept_proxy: Optional<Flag> => "true",
         /// Limits for clients.
-        limits: Limits = "{}",
+        limits: TcpLimits = "{}",
         /// The one rule that all sessions fall under.
-        rules: List<RuleKeys> => "[{ name: db, resource: db/main, token: { proxy_tlv: 0xE1 } }]",
+        rules: List<TcpRuleKeys> => "[{ name: db, resource: db/main, token: { proxy_tlv: 0xE1 } }]",
     }
 }
 
 section! {
     /// Limits for clients.
-    pub struct Limits = "limits" {
+    pub struct TcpLimits = "limits" {
         /// How long TLS, a PROXY header and a first line may take to arrive, together.
         header_timeout: Positive = "10s",
         /// How large a PROXY header or a first line may be.
@@ -53,30 +54,30 @@ section! {
 
 section! {
     /// One rule.
-    pub struct RuleKeys = "a rule" => ReadRule<(), TcpFence> {
-        ..terms: TermKeys,
+    pub struct TcpRuleKeys = "a rule" => ParsedRule<(), TcpFence> {
+        ..terms: CommonRuleKeys,
         /// The resource's name, or where the client names it.
-        resource: Optional<Either<ResourceName, PlaceKeys>> => "db/main",
+        resource: Optional<Either<TcpResourceName, TcpSourceKeys>> => "db/main",
         /// Where the token comes from.
-        token: Optional<TokenKeys>,
+        token: Optional<TcpTokenKeys>,
         /// Several resources, each with its token, in place of resource and token.
-        fences: Optional<List<FenceKeys>>,
+        fences: Optional<List<TcpFenceKeys>>,
     }
 }
 
 section! {
     /// A resource and its token.
-    pub struct FenceKeys = "a fence" {
+    pub struct TcpFenceKeys = "a fence" {
         /// The resource's name, or where the client names it.
-        resource: Either<ResourceName, PlaceKeys> => "db/main",
+        resource: Either<TcpResourceName, TcpSourceKeys> => "db/main",
         /// Where the token comes from.
-        token: TokenKeys,
+        token: TcpTokenKeys,
     }
 }
 
 section! {
     /// Where a client says something: exactly one of the two.
-    pub struct PlaceKeys = "resource" => TcpToken {
+    pub struct TcpSourceKeys = "resource" => TcpToken {
         /// The TLV of the PROXY header that holds it.
         proxy_tlv: Optional<Tlv> => "0xE0",
         /// true: the client sends it in a first line, FENCE RESOURCE TOKEN.
@@ -86,7 +87,7 @@ section! {
 
 section! {
     /// Where a token comes from, and how it is written.
-    pub struct TokenKeys = "token" => ReadToken {
+    pub struct TcpTokenKeys = "token" => TcpTokenSpec {
         /// The TLV of the PROXY header that holds it.
         proxy_tlv: Optional<Tlv> => "0xE1",
         /// true: the client sends it in a first line, FENCE RESOURCE TOKEN.
@@ -97,33 +98,38 @@ section! {
 
 scalars! {
     /// The name of a resource, in which nothing is captured.
-    ResourceName(Box<str>): "a name as \"db/main\"", "names", Form::Text, resource_name;
+    TcpResourceName(Box<str>): "a name as \"db/main\"", "names", ScalarForm::Text, resource_name;
 }
 
 /// Where a token comes from and how it is written.
 #[derive(Clone, Debug)]
-pub struct ReadToken {
-    place: TcpToken,
+pub struct TcpTokenSpec {
+    source: TcpToken,
     form: FormatKeys,
 }
 
-impl PlaceKeys {
-    fn check(self, reader: &mut Reader) -> Option<TcpToken> {
-        place(reader, &self.places, self.proxy_tlv, self.preface)
+impl TcpSourceKeys {
+    fn check(self, reader: &mut ConfigReader) -> Option<TcpToken> {
+        source(reader, &self.places, self.proxy_tlv, self.preface)
     }
 }
 
-impl TokenKeys {
-    fn check(self, reader: &mut Reader) -> Option<ReadToken> {
+impl TcpTokenKeys {
+    fn check(self, reader: &mut ConfigReader) -> Option<TcpTokenSpec> {
         self.form.check_step(reader);
-        Some(ReadToken {
-            place: place(reader, &self.places, self.proxy_tlv, self.preface)?,
+        Some(TcpTokenSpec {
+            source: source(reader, &self.places, self.proxy_tlv, self.preface)?,
             form: self.form,
         })
     }
 }
 
-fn place(reader: &mut Reader, places: &Places, tlv: Option<u8>, preface: Option<True>) -> Option<TcpToken> {
+fn source(
+    reader: &mut ConfigReader,
+    places: &KeyPlaces,
+    tlv: Option<u8>,
+    preface: Option<True>,
+) -> Option<TcpToken> {
     match (tlv, preface) {
         (Some(kind), None) => Some(TcpToken::Tlv(kind)),
         (None, Some(True)) => Some(TcpToken::Preface),
@@ -140,16 +146,22 @@ fn place(reader: &mut Reader, places: &Places, tlv: Option<u8>, preface: Option<
     }
 }
 
-impl RuleKeys {
-    fn check(self, reader: &mut Reader) -> Option<ReadRule<(), TcpFence>> {
+impl TcpRuleKeys {
+    fn check(self, reader: &mut ConfigReader) -> Option<ParsedRule<(), TcpFence>> {
         let single = (self.resource, self.token);
-        let one = |places, resource, token| FenceKeys {
+        let one = |places, resource, token| TcpFenceKeys {
             places,
             resource,
             token,
         };
-        let fences = fences_of(reader, (&self.places, Action::Fence), single, self.fences, one)?;
-        let fences: Vec<Placed<TcpFence>> = fences
+        let fences = fences_of(
+            reader,
+            (&self.places, RuleAction::Fence),
+            single,
+            self.fences,
+            one,
+        )?;
+        let fences: Vec<PlacedValue<TcpFence>> = fences
             .into_iter()
             .filter_map(|fence| fence.build(reader))
             .collect();
@@ -163,7 +175,7 @@ impl RuleKeys {
             );
             reader.problem(second.at, message);
         }
-        Some(ReadRule {
+        Some(ParsedRule {
             terms: self.terms,
             keys: (),
             fences,
@@ -171,9 +183,9 @@ impl RuleKeys {
     }
 }
 
-impl FenceKeys {
-    fn build(self, reader: &mut Reader) -> Option<Placed<TcpFence>> {
-        let ReadToken { place: token, form } = self.token;
+impl TcpFenceKeys {
+    fn build(self, reader: &mut ConfigReader) -> Option<PlacedValue<TcpFence>> {
+        let TcpTokenSpec { source: token, form } = self.token;
         let resource = match self.resource {
             Either::Value(name) => TcpResource::Fixed(name),
             Either::Map(TcpToken::Tlv(kind)) => TcpResource::Tlv(kind),
@@ -194,7 +206,7 @@ impl FenceKeys {
                     max_step: form.max_step,
                 };
                 let at = self.places.value("resource");
-                return Some(Placed { at, value });
+                return Some(PlacedValue { at, value });
             }
         };
         reader.problem(
@@ -209,7 +221,7 @@ impl FenceKeys {
 const ALPN: &[&[u8]] = &[];
 
 /// Checks the keys of a listener. `None` means that a problem was reported.
-pub fn check(reader: &mut Reader, keys: TcpKeys) -> Option<Configured<Settings>> {
+pub fn check(reader: &mut ConfigReader, keys: TcpKeys) -> Option<CheckedListener<TcpSettings>> {
     let backend = &keys.upstream;
     if backend.shared.tls.is_some() && backend.proxy_protocol == ProxyProtocol::V2 {
         // Backends want the header before the handshake.
@@ -223,7 +235,7 @@ pub fn check(reader: &mut Reader, keys: TcpKeys) -> Option<Configured<Settings>>
     let build = |(): &(), fences, terms| TcpRule {
         terms,
         fences,
-        former: Former::under(Arc::clone(&guards)),
+        former: FormerRules::with_guards(Arc::clone(&guards)),
     };
     let (rules, mut fences) = build_rules(reader, &keys.listener, backend.settle_after, &keys.rules, build);
     if let Some(second) = keys.rules.get(1) {
@@ -239,11 +251,11 @@ pub fn check(reader: &mut Reader, keys: TcpKeys) -> Option<Configured<Settings>>
     let rule = rules.into_iter().next()?;
     backend.check_rule(reader, &rule, &keys.rules[0].terms.places);
     let accept_proxy = accept_proxy(reader, &keys.places, keys.accept_proxy, rule.reads_tlvs());
-    Some(Configured {
+    Some(CheckedListener {
         listener,
         rules: 1,
         fences,
-        settings: Settings {
+        settings: TcpSettings {
             keys,
             accept_proxy,
             rule: Arc::new(rule),

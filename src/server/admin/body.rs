@@ -9,14 +9,14 @@ use axum::http::StatusCode;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::problem::Problem;
+use super::problem::AdminProblem;
 use crate::base::{Token, TokenFormat};
 use crate::config::some_duration;
 
 /// The body of a raise.
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
-pub(super) struct RaiseOrder {
+pub(super) struct RaiseBody {
     pub(super) resource: String,
     pub(super) token: TokenText,
     pub(super) format: Option<FormatName>,
@@ -26,7 +26,7 @@ pub(super) struct RaiseOrder {
 /// The body of a reset.
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
-pub(super) struct ResetOrder {
+pub(super) struct ResetBody {
     pub(super) resource: String,
     pub(super) token: TokenText,
     pub(super) reason: String,
@@ -67,7 +67,7 @@ pub(super) enum TokenText {
 
 impl TokenText {
     /// Reads it in the resource's format.
-    pub(super) fn read(&self, format: TokenFormat) -> Result<Token, Problem> {
+    pub(super) fn read(&self, format: TokenFormat) -> Result<Token, AdminProblem> {
         let token = match (self, format) {
             (TokenText::Text(text), _) => format.parse(text.as_bytes()).ok(),
             (TokenText::Number(number), TokenFormat::Integer) => Some(Token(u128::from(*number))),
@@ -84,29 +84,31 @@ impl TokenText {
                 "the token is not {right}: the resource's format is {}",
                 format.as_str()
             );
-            Problem::new(StatusCode::BAD_REQUEST, "malformed-token", detail)
+            AdminProblem::new(StatusCode::BAD_REQUEST, "malformed-token", detail)
         })
     }
 }
 
 /// Reads the whole body as JSON.
-pub(super) async fn read<T: DeserializeOwned>(request: Request) -> Result<T, Problem> {
-    let bytes = whole(request).await?;
-    serde_json::from_slice(&bytes).map_err(|error| Problem::bad(error.to_string()))
+pub(super) async fn read<T: DeserializeOwned>(request: Request) -> Result<T, AdminProblem> {
+    let bytes = read_bytes(request).await?;
+    serde_json::from_slice(&bytes).map_err(|error| AdminProblem::bad_request(error.to_string()))
 }
 
 /// Reads the body as JSON. An empty body gives the default.
-pub(super) async fn read_or_default<T: DeserializeOwned + Default>(request: Request) -> Result<T, Problem> {
-    match whole(request).await? {
+pub(super) async fn read_or_default<T: DeserializeOwned + Default>(
+    request: Request,
+) -> Result<T, AdminProblem> {
+    match read_bytes(request).await? {
         bytes if bytes.is_empty() => Ok(T::default()),
-        bytes => serde_json::from_slice(&bytes).map_err(|error| Problem::bad(error.to_string())),
+        bytes => serde_json::from_slice(&bytes).map_err(|error| AdminProblem::bad_request(error.to_string())),
     }
 }
 
-async fn whole(request: Request) -> Result<Bytes, Problem> {
+async fn read_bytes(request: Request) -> Result<Bytes, AdminProblem> {
     let reading = axum::body::to_bytes(request.into_body(), BODY_BYTES_MAX);
     let bytes = tokio::time::timeout(BODY_TIMEOUT, reading).await.map_err(|_| {
-        Problem::new(
+        AdminProblem::new(
             StatusCode::REQUEST_TIMEOUT,
             "bad-request",
             "the body did not come in time",
@@ -114,35 +116,37 @@ async fn whole(request: Request) -> Result<Bytes, Problem> {
     })?;
     bytes.map_err(|_| {
         let detail = format!("the body is longer than {BODY_BYTES_MAX} bytes, or incomplete");
-        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "bad-request", detail)
+        AdminProblem::new(StatusCode::PAYLOAD_TOO_LARGE, "bad-request", detail)
     })
 }
 
 /// How long an operator's request may wait.
-pub(super) fn wait_max(text: Option<&str>) -> Result<Duration, Problem> {
+pub(super) fn wait_max(text: Option<&str>) -> Result<Duration, AdminProblem> {
     let Some(text) = text else {
-        return Ok(PATIENCE);
+        return Ok(WAIT_DEFAULT);
     };
     match some_duration(text) {
-        Ok(wait) if wait <= PATIENCE_MAX => Ok(wait),
-        Ok(_) => Err(Problem::bad("timeout: the maximum is 10m")),
-        Err(detail) => Err(Problem::bad(format!("timeout: {detail}"))),
+        Ok(wait) if wait <= WAIT_MAX => Ok(wait),
+        Ok(_) => Err(AdminProblem::bad_request("timeout: the maximum is 10m")),
+        Err(detail) => Err(AdminProblem::bad_request(format!("timeout: {detail}"))),
     }
 }
 
 /// Refuses names that no resource can have.
-pub(super) fn check_resource(resource: &str) -> Result<(), Problem> {
+pub(super) fn check_resource(resource: &str) -> Result<(), AdminProblem> {
     if resource.is_empty() {
-        return Err(Problem::bad("resource: the name is empty"));
+        return Err(AdminProblem::bad_request("resource: the name is empty"));
     }
     Ok(())
 }
 
 /// The operator's reason for the audit trail, without spaces around it.
-pub(super) fn check_reason(reason: &str) -> Result<&str, Problem> {
+pub(super) fn check_reason(reason: &str) -> Result<&str, AdminProblem> {
     match reason.trim() {
-        "" => Err(Problem::bad("reason: it is empty; say why, for the audit trail")),
-        long if long.len() > REASON_BYTES_MAX => Err(Problem::bad(format!(
+        "" => Err(AdminProblem::bad_request(
+            "reason: it is empty; say why, for the audit trail",
+        )),
+        long if long.len() > REASON_BYTES_MAX => Err(AdminProblem::bad_request(format!(
             "reason: longer than {REASON_BYTES_MAX} bytes"
         ))),
         words => Ok(words),
@@ -152,12 +156,12 @@ pub(super) fn check_reason(reason: &str) -> Result<&str, Problem> {
 const BODY_BYTES_MAX: usize = 64 * 1024;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const REASON_BYTES_MAX: usize = 1000;
-const PATIENCE: Duration = Duration::from_secs(30);
-const PATIENCE_MAX: Duration = Duration::from_secs(600);
+const WAIT_DEFAULT: Duration = Duration::from_secs(30);
+const WAIT_MAX: Duration = Duration::from_secs(600);
 
 #[cfg(test)]
 mod tests {
-    use super::{RaiseOrder, TokenText};
+    use super::{RaiseBody, TokenText};
     use crate::base::{Token, TokenFormat};
 
     fn token(json: &str) -> Result<TokenText, serde_json::Error> {
@@ -186,7 +190,7 @@ mod tests {
     #[test]
     fn an_unknown_key_is_refused() {
         let order = r#"{"resource":"a","token":"1","tokem":"2"}"#;
-        let error = serde_json::from_str::<RaiseOrder>(order).unwrap_err();
+        let error = serde_json::from_str::<RaiseBody>(order).unwrap_err();
         assert!(error.to_string().contains("tokem"), "{error}");
     }
 }

@@ -19,16 +19,18 @@ use futures_core::Stream;
 use serde_json::{Value, json};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
-use super::Admin;
-use super::problem::Problem;
-use super::remarks::remarked;
-use super::serve::Closing;
+use super::AdminState;
+use super::problem::AdminProblem;
+use super::remarks::remark_fields;
+use super::serve::AdminShutdown;
 use crate::base::Reason;
 use crate::base::clock::wall_ms;
 use crate::base::json::escape;
 use crate::base::time::rfc3339;
-use crate::observe::events::{Actor, FOLLOWERS_MAX, Follower, Gap, Happening, Note, Position};
-use crate::observe::statement::Remarks;
+use crate::observe::events::{
+    EventGap, EventPosition, EventSubscriber, FOLLOWERS_MAX, GateEventKind, RaiseSource, SubscriberMessage,
+};
+use crate::observe::statement::EventRemarks;
 
 const TICK: Duration = Duration::from_secs(1);
 /// After so many ticks without an event, the stream sends a comment, so that the client knows that it is
@@ -41,11 +43,11 @@ const OPENING: &str = "retry: 2000\n: events of this gate, from here on\n\n";
 
 /// `GET /api/v1/events`.
 pub(super) async fn follow(
-    State(admin): State<Admin>,
-    Extension(Closing(mut closed)): Extension<Closing>,
+    State(admin): State<AdminState>,
+    Extension(AdminShutdown(mut closed)): Extension<AdminShutdown>,
     method: Method,
     headers: HeaderMap,
-) -> Result<Response, Problem> {
+) -> Result<Response, AdminProblem> {
     let fields = [
         (header::CONTENT_TYPE, "text/event-stream; charset=utf-8"),
         // Some proxies keep answers until they have a buffer full.
@@ -54,14 +56,14 @@ pub(super) async fn follow(
     if method == Method::HEAD {
         return Ok(fields.into_response());
     }
-    let Some(follower) = admin.metrics.events.follow(since(&headers)) else {
+    let Some(subscriber) = admin.metrics.events.follow(since(&headers)) else {
         let detail = format!("{FOLLOWERS_MAX} clients already read the events");
-        return Err(Problem::later(Reason::Overloaded, detail));
+        return Err(AdminProblem::unavailable(Reason::Overloaded, detail));
     };
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let stream = EventStream {
-        follower,
+        subscriber,
         tick,
         quiet: 0,
         piece: OPENING.into(),
@@ -74,7 +76,7 @@ pub(super) async fn follow(
 }
 
 /// The last event that the client has seen, if it sends one. `Some(None)` if the text is no position of ours.
-fn since(headers: &HeaderMap) -> Option<Option<Position>> {
+fn since(headers: &HeaderMap) -> Option<Option<EventPosition>> {
     let text = headers.get("last-event-id")?.as_bytes();
     if text.is_empty() {
         return None;
@@ -85,7 +87,7 @@ fn since(headers: &HeaderMap) -> Option<Option<Position>> {
 
 /// The body of an answer.
 struct EventStream {
-    follower: Follower,
+    subscriber: EventSubscriber,
     tick: Interval,
     /// Ticks since something was written.
     quiet: u32,
@@ -102,9 +104,14 @@ impl Stream for EventStream {
             stream.quiet += 1;
         }
         while stream.piece.len() < PIECE_BYTES
-            && let Poll::Ready((note, remarks)) = stream.follower.poll_with_remarks(cx)
+            && let Poll::Ready((message, remarks)) = stream.subscriber.poll_with_remarks(cx)
         {
-            write(&mut stream.piece, &note, &remarks, stream.follower.position());
+            write(
+                &mut stream.piece,
+                &message,
+                &remarks,
+                stream.subscriber.position(),
+            );
         }
         // Only when all events up to the stop are written.
         if stream.piece.is_empty() && stream.closed.as_mut().poll(cx).is_ready() {
@@ -122,35 +129,38 @@ impl Stream for EventStream {
 }
 
 /// The members of an event's data, in their order. A member without a value is left out.
-type Members = Vec<(&'static str, Value)>;
+type JsonFields = Vec<(&'static str, Value)>;
 
-/// Appends one event. Its `id` is `place`: a client that connects again goes on from there.
-fn write(out: &mut String, note: &Note, remarks: &Remarks, place: Position) {
-    let (at_ms, (kind, mut members)) = match note {
-        Note::Event(event) => (event.at_ms, shown(&event.what)),
-        Note::Ownership { at_ms, what } => (*at_ms, shown(what)),
-        Note::Missed(Gap::NotKept(n)) => (wall_ms(), missed(Some(*n), "not-kept")),
-        Note::Missed(Gap::Unknown) => (wall_ms(), missed(None, "not-kept")),
-        Note::Missed(Gap::TooSlow(n)) => (wall_ms(), missed(Some(*n), "slow-reader")),
+/// Appends one event. Its `id` is `position`: a client that connects again goes on from there.
+fn write(out: &mut String, message: &SubscriberMessage, remarks: &EventRemarks, position: EventPosition) {
+    let (at_ms, (kind, mut fields)) = match message {
+        SubscriberMessage::Event(event) => (event.at_ms, event_fields(&event.what)),
+        SubscriberMessage::Ownership {
+            at_ms,
+            what: event_kind,
+        } => (*at_ms, event_fields(event_kind)),
+        SubscriberMessage::Missed(EventGap::NotKept(n)) => (wall_ms(), missed(Some(*n), "not-kept")),
+        SubscriberMessage::Missed(EventGap::Unknown) => (wall_ms(), missed(None, "not-kept")),
+        SubscriberMessage::Missed(EventGap::TooSlow(n)) => (wall_ms(), missed(Some(*n), "slow-reader")),
     };
-    members.extend(remarked(remarks, kind == "refusal"));
-    let (sequence, at) = (place.sequence, rfc3339(at_ms));
+    fields.extend(remark_fields(remarks, kind == "refusal"));
+    let (sequence, at) = (position.sequence, rfc3339(at_ms));
     let mut json = format!("{{\"type\":\"{kind}\",\"sequence\":{sequence},\"at\":\"{at}\"");
-    for (name, value) in members {
+    for (name, value) in fields {
         // `missed` is null where the number is unknown.
         if !value.is_null() || name == "missed" {
             let _ = write!(json, ",\"{name}\":{value}");
         }
     }
     json.push('}');
-    let _ = write!(out, "id: {place}\nevent: {kind}\ndata: ");
+    let _ = write!(out, "id: {position}\nevent: {kind}\ndata: ");
     escape(out, &json);
     out.push_str("\n\n");
 }
 
-fn shown(what: &Happening) -> (&'static str, Members) {
-    match what {
-        Happening::Raised {
+fn event_fields(event_kind: &GateEventKind) -> (&'static str, JsonFields) {
+    match event_kind {
+        GateEventKind::Raised {
             resource,
             token,
             highest,
@@ -158,11 +168,11 @@ fn shown(what: &Happening) -> (&'static str, Members) {
             by,
         } => {
             let (reason, client) = match by {
-                Actor::Client(ip) => ("request", Some(ip)),
-                Actor::Watch => ("watch", None),
-                Actor::Operator => ("operator", None),
+                RaiseSource::Client(ip) => ("request", Some(ip)),
+                RaiseSource::Watch => ("watch", None),
+                RaiseSource::Operator => ("operator", None),
             };
-            let members = vec![
+            let fields = vec![
                 ("resource", json!(resource)),
                 ("token", json!(token)),
                 ("highest", json!(highest)),
@@ -173,16 +183,16 @@ fn shown(what: &Happening) -> (&'static str, Members) {
                 ("reason", json!(reason)),
                 ("client", json!(client)),
             ];
-            ("raise", members)
+            ("raise", fields)
         }
-        Happening::Reset {
+        GateEventKind::Reset {
             resource,
             token,
             before,
             reason,
             by,
         } => {
-            let members = vec![
+            let fields = vec![
                 ("resource", json!(resource)),
                 ("token", json!(token)),
                 ("highest", json!(token)),
@@ -190,12 +200,12 @@ fn shown(what: &Happening) -> (&'static str, Members) {
                 ("reason", json!(reason)),
                 ("by", json!(by)),
             ];
-            ("reset", members)
+            ("reset", fields)
         }
-        Happening::Refused(refused) => {
+        GateEventKind::Refused(refused) => {
             let last_raise = refused.last_raise;
             let mode = if refused.observed { "observe" } else { "enforce" };
-            let members = vec![
+            let fields = vec![
                 ("listener", json!(refused.listener)),
                 ("rule", json!(refused.rule)),
                 ("mode", json!(mode)),
@@ -210,10 +220,10 @@ fn shown(what: &Happening) -> (&'static str, Members) {
                 ("method", json!(refused.method)),
                 ("path", json!(refused.path)),
             ];
-            ("refusal", members)
+            ("refusal", fields)
         }
-        Happening::InDoubt(doubt) => {
-            let members = vec![
+        GateEventKind::InDoubt(doubt) => {
+            let fields = vec![
                 ("listener", json!(doubt.listener)),
                 ("rule", json!(doubt.rule)),
                 ("resource", json!(doubt.resource)),
@@ -221,28 +231,30 @@ fn shown(what: &Happening) -> (&'static str, Members) {
                 ("until", json!(rfc3339(doubt.until_ms))),
                 ("reason", json!(doubt.reason)),
             ];
-            ("in-doubt", members)
+            ("in-doubt", fields)
         }
-        Happening::Ownership { role, why } => (
+        GateEventKind::Ownership { role, why } => (
             "ownership",
             vec![("role", json!(role.as_str())), ("reason", json!(why))],
         ),
-        Happening::Upstream(change) => ("upstream", super::upstreams::members(change)),
-        Happening::LeftOut { refusals } => missed(Some(*refusals), "too-many-refusals"),
+        GateEventKind::Upstream(change) => ("upstream", super::upstreams::event_fields(change)),
+        GateEventKind::LeftOut { refusals } => missed(Some(*refusals), "too-many-refusals"),
     }
 }
 
-fn missed(count: Option<u64>, reason: &str) -> (&'static str, Members) {
-    let members = vec![("missed", json!(count)), ("reason", json!(reason))];
-    ("missed", members)
+fn missed(count: Option<u64>, reason: &str) -> (&'static str, JsonFields) {
+    let fields = vec![("missed", json!(count)), ("reason", json!(reason))];
+    ("missed", fields)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Remarks, write};
-    use crate::observe::events::{Gap, Happening, Note, Position, Role, Text};
+    use super::{EventRemarks, write};
+    use crate::observe::events::{
+        BoundedText, EventGap, EventPosition, GateEventKind, InstanceRole, SubscriberMessage,
+    };
 
-    const PLACE: Position = Position {
+    const PLACE: EventPosition = EventPosition {
         run: 255,
         sequence: 7,
     };
@@ -250,13 +262,16 @@ mod tests {
     #[test]
     fn no_text_of_a_client_ends_a_line_or_moves_a_cursor() {
         let text = "é \u{1b}[2J \u{9b}2J \u{7f} \r\n\ndata: x \u{202e} \u{2028} \"\\";
-        let (role, why) = (Role::Active, Text::of(text));
-        let what = Happening::Ownership { role, why };
+        let (role, why) = (InstanceRole::Active, BoundedText::of(text));
+        let event_kind = GateEventKind::Ownership { role, why };
         let mut out = String::new();
         write(
             &mut out,
-            &Note::Ownership { at_ms: 0, what },
-            &Remarks::default(),
+            &SubscriberMessage::Ownership {
+                at_ms: 0,
+                what: event_kind,
+            },
+            &EventRemarks::default(),
             PLACE,
         );
         let (_, data) = out.trim_end().split_once("data: ").unwrap();
@@ -271,7 +286,12 @@ mod tests {
     #[test]
     fn a_gap_of_unknown_size_says_so() {
         let mut out = String::new();
-        write(&mut out, &Note::Missed(Gap::Unknown), &Remarks::default(), PLACE);
+        write(
+            &mut out,
+            &SubscriberMessage::Missed(EventGap::Unknown),
+            &EventRemarks::default(),
+            PLACE,
+        );
         let (head, data) = out.split_once("data: ").unwrap();
         assert_eq!(head, "id: ff-7\nevent: missed\n");
         let data: serde_json::Value = serde_json::from_str(data).unwrap();

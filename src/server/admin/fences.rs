@@ -8,18 +8,18 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use serde::{Deserialize, Serialize};
 
-use super::problem::Problem;
-use super::{Admin, blocking};
+use super::problem::AdminProblem;
+use super::{AdminState, blocking};
 use crate::base::time::rfc3339;
 use crate::base::{Token, TokenFormat};
-use crate::decide::crew::Want;
-use crate::marks::keeper::{FenceView, Keeper, Page};
-use crate::marks::ledger::etcd::PendingChange;
-use crate::marks::ledger::{AuditEntry, RaiseRecord, StoreError};
+use crate::decide::membership::PendingChange;
+use crate::marks::keeper::{FencePage, FenceView, Keeper};
+use crate::marks::ledger::etcd::WaitingChange;
+use crate::marks::ledger::{AuditEntry, LedgerError, RaiseRecord};
 
 /// One fence. Tokens are strings, because many programs round JSON numbers above 2^53.
 #[derive(Serialize, Debug)]
-pub(super) struct Fence {
+pub(super) struct FenceJson {
     resource: String,
     /// The highest token seen.
     highest: Option<String>,
@@ -66,11 +66,11 @@ impl MarkRaiser {
     }
 }
 
-impl Fence {
+impl FenceJson {
     /// Adds what a change waits for, or would wait for. `pending` is the change that etcd had before the view.
-    fn explained(mut view: FenceView, keeper: &Keeper, mut pending: Option<PendingChange>) -> Fence {
+    fn explained(mut view: FenceView, keeper: &Keeper, mut pending: Option<WaitingChange>) -> FenceJson {
         pending
-            .take_if(|pending| matches!(pending.want, Want::Raise(level) if view.mark >= Some(level.token)));
+            .take_if(|pending| matches!(pending.pending_change, PendingChange::Raise(level) if view.mark >= Some(level.token)));
         let here = match (view.in_flight, view.in_doubt) {
             _ if !is_changing(&view) => None,
             (0, 0) => None,
@@ -79,12 +79,12 @@ impl Fence {
                 "an answer was lost at this gate, and its write may take effect until settle_after is over",
             ),
         };
-        let awaited = keeper.awaited(&view.resource);
+        let awaited = keeper.blocker_of(&view.resource);
         let waits_for = awaited.map(|(_, why)| why).or(here.map(str::to_owned));
-        if let Some(Want::Raise(level)) = pending.as_ref().map(|pending| pending.want) {
+        if let Some(PendingChange::Raise(level)) = pending.as_ref().map(|pending| pending.pending_change) {
             view.highest = view.highest.max(Some(level.token));
         }
-        Fence {
+        FenceJson {
             waits_for: waits_for.or(pending.and_then(|pending| pending.why)),
             ..view.into()
         }
@@ -96,8 +96,8 @@ fn is_changing(view: &FenceView) -> bool {
 }
 
 /// The fence of a change that this gate has no part in.
-fn view_of_pending(pending: &PendingChange) -> FenceView {
-    let (Want::Raise(level) | Want::Reset(level, _)) = pending.want;
+fn view_of_pending(pending: &WaitingChange) -> FenceView {
+    let (PendingChange::Raise(level) | PendingChange::Reset(level, _)) = pending.pending_change;
     let mark = pending.mark.map(|mark| mark.token);
     let format = pending.mark.unwrap_or(level).format;
     idle_view(pending.resource.clone(), mark, format)
@@ -118,10 +118,10 @@ pub(super) fn idle_view(resource: String, mark: Option<Token>, format: TokenForm
     }
 }
 
-impl From<FenceView> for Fence {
-    fn from(view: FenceView) -> Fence {
+impl From<FenceView> for FenceJson {
+    fn from(view: FenceView) -> FenceJson {
         let shown = |token| view.format.show(token).to_string();
-        Fence {
+        FenceJson {
             highest: view.highest.map(shown),
             mark: view.mark.map(shown),
             format: view.format.as_str(),
@@ -139,39 +139,39 @@ impl From<FenceView> for Fence {
 
 /// A page of fences.
 #[derive(Serialize, Debug)]
-pub(super) struct Fences {
-    fences: Vec<Fence>,
+pub(super) struct FencePageJson {
+    fences: Vec<FenceJson>,
     /// The value of `after` for the next page.
     next: Option<String>,
 }
 
-impl Fences {
+impl FencePageJson {
     /// A page of names that start with `prefix`. Only fences with a change under way say what they wait for.
     fn listed(
-        admin: &Admin,
+        admin: &AdminState,
         prefix: &str,
-        read: impl FnOnce() -> Result<Page, StoreError>,
-    ) -> Result<Fences, StoreError> {
+        read: impl FnOnce() -> Result<FencePage, LedgerError>,
+    ) -> Result<FencePageJson, LedgerError> {
         let (keeper, mut pending) = (admin.keeper(), pending(admin, prefix, LIMIT));
         // After the pending changes: one that ends in between is then in both, and not in neither.
         let page = read()?;
         let fence = |view: FenceView| match pending.remove(&view.resource) {
             None if !is_changing(&view) => view.into(),
-            pending => Fence::explained(view, &keeper, pending),
+            pending => FenceJson::explained(view, &keeper, pending),
         };
-        Ok(Fences {
+        Ok(FencePageJson {
             fences: page.fences.into_iter().map(fence).collect(),
             next: page.next,
         })
     }
 
     /// The fence of one resource, with the raiser of its mark.
-    fn single(admin: &Admin, keeper: &Keeper, resource: &str) -> Result<Fences, StoreError> {
+    fn single(admin: &AdminState, keeper: &Keeper, resource: &str) -> Result<FencePageJson, LedgerError> {
         let mut pending = pending(admin, resource, 1);
         pending.retain(|name, _| name == resource);
         let view = keeper.show(resource)?;
         let mark = view.as_ref().and_then(|view| view.mark);
-        let mut page = Fences::explained(view.into_iter().collect(), keeper, pending);
+        let mut page = FencePageJson::explained(view.into_iter().collect(), keeper, pending);
         if let Some((fence, mark)) = page.fences.first_mut().zip(mark) {
             fence.raiser = keeper.raised_by(resource, mark)?.as_deref().map(MarkRaiser::of);
         }
@@ -182,12 +182,12 @@ impl Fences {
     fn explained(
         views: Vec<FenceView>,
         keeper: &Keeper,
-        mut pending: BTreeMap<String, PendingChange>,
-    ) -> Fences {
+        mut pending: BTreeMap<String, WaitingChange>,
+    ) -> FencePageJson {
         let views = pending.values().map(view_of_pending).chain(views);
         let views: BTreeMap<_, _> = views.map(|view| (view.resource.clone(), view)).collect();
-        let fence = |(name, view)| Fence::explained(view, keeper, pending.remove(&name));
-        Fences {
+        let fence = |(name, view)| FenceJson::explained(view, keeper, pending.remove(&name));
+        FencePageJson {
             fences: views.into_iter().take(LIMIT).map(fence).collect(),
             next: None,
         }
@@ -195,7 +195,7 @@ impl Fences {
 }
 
 /// The changes that wait for an active gate, by their resources. It blocks the thread.
-fn pending(admin: &Admin, prefix: &str, limit: usize) -> BTreeMap<String, PendingChange> {
+fn pending(admin: &AdminState, prefix: &str, limit: usize) -> BTreeMap<String, WaitingChange> {
     let all = admin.agent.iter().flat_map(|agent| agent.pending(prefix, limit));
     all.map(|pending| (pending.resource.clone(), pending)).collect()
 }
@@ -211,24 +211,24 @@ pub(super) struct ListQuery {
 
 /// `GET /api/v1/fences`.
 pub(super) async fn list(
-    State(admin): State<Admin>,
+    State(admin): State<AdminState>,
     query: Result<Query<ListQuery>, QueryRejection>,
-) -> Result<Json<Fences>, Problem> {
-    let query = understood(query)?;
+) -> Result<Json<FencePageJson>, AdminProblem> {
+    let query = parse_query(query)?;
     let limit = limit(query.limit)?;
     if query.resource.is_some() && (query.prefix.is_some() || query.after.is_some()) {
-        return Err(Problem::bad(
+        return Err(AdminProblem::bad_request(
             "resource can't be combined with prefix or after: it names one fence",
         ));
     }
     let fences = read(&admin.clone(), move |keeper| {
         let Some(resource) = query.resource else {
             let prefix = query.prefix.unwrap_or_default();
-            return Fences::listed(&admin, &prefix, || {
+            return FencePageJson::listed(&admin, &prefix, || {
                 keeper.list(&prefix, query.after.as_deref(), limit)
             });
         };
-        Fences::single(&admin, keeper, &resource)
+        FencePageJson::single(&admin, keeper, &resource)
     })
     .await?;
     Ok(Json(fences))
@@ -244,23 +244,23 @@ pub(super) struct SearchQuery {
 
 /// `GET /api/v1/fences/search`.
 pub(super) async fn search(
-    State(admin): State<Admin>,
+    State(admin): State<AdminState>,
     query: Result<Query<SearchQuery>, QueryRejection>,
-) -> Result<Json<Fences>, Problem> {
-    let query = understood(query)?;
+) -> Result<Json<FencePageJson>, AdminProblem> {
+    let query = parse_query(query)?;
     let limit = limit(query.limit)?;
     let fences = read(&admin.clone(), move |keeper| {
-        Fences::listed(&admin, "", || keeper.search(&query.text, query.after, limit))
+        FencePageJson::listed(&admin, "", || keeper.search(&query.text, query.after, limit))
     })
     .await?;
     Ok(Json(fences))
 }
 
 /// `GET /api/v1/fences/waiting`.
-pub(super) async fn waiting(State(admin): State<Admin>) -> Result<Json<Fences>, Problem> {
+pub(super) async fn waiting(State(admin): State<AdminState>) -> Result<Json<FencePageJson>, AdminProblem> {
     let fences = blocking(move || {
         let keeper = admin.keeper();
-        Fences::explained(keeper.waiting(LIMIT), &keeper, pending(&admin, "", LIMIT))
+        FencePageJson::explained(keeper.waiting(LIMIT), &keeper, pending(&admin, "", LIMIT))
     });
     Ok(Json(fences.await?))
 }
@@ -306,10 +306,10 @@ pub(super) struct AuditQuery {
 
 /// `GET /api/v1/audit`.
 pub(super) async fn audit(
-    State(admin): State<Admin>,
+    State(admin): State<AdminState>,
     query: Result<Query<AuditQuery>, QueryRejection>,
-) -> Result<Json<AuditTrail>, Problem> {
-    let limit = limit(understood(query)?.limit)?;
+) -> Result<Json<AuditTrail>, AdminProblem> {
+    let limit = limit(parse_query(query)?.limit)?;
     let entries = read(&admin, move |keeper| keeper.audit_trail(limit)).await?;
     Ok(Json(AuditTrail {
         audit: entries.into_iter().map(AuditLine::from).collect(),
@@ -317,31 +317,31 @@ pub(super) async fn audit(
 }
 
 /// One fence, if a token was seen for this resource.
-pub(super) async fn show(admin: &Admin, resource: String) -> Result<Option<FenceView>, Problem> {
+pub(super) async fn show(admin: &AdminState, resource: String) -> Result<Option<FenceView>, AdminProblem> {
     read(admin, move |keeper| keeper.show(&resource)).await
 }
 
 /// Asks the keeper on a thread that may wait for the disk.
 async fn read<T: Send + 'static>(
-    admin: &Admin,
-    ask: impl FnOnce(&Keeper) -> Result<T, StoreError> + Send + 'static,
-) -> Result<T, Problem> {
+    admin: &AdminState,
+    query: impl FnOnce(&Keeper) -> Result<T, LedgerError> + Send + 'static,
+) -> Result<T, AdminProblem> {
     let keeper = admin.keeper();
-    let answer = blocking(move || ask(&keeper)).await?;
-    answer.map_err(|error| Problem::unread(&error))
+    let response = blocking(move || query(&keeper)).await?;
+    response.map_err(|error| AdminProblem::ledger_unreadable(&error))
 }
 
-pub(super) fn understood<T>(query: Result<Query<T>, QueryRejection>) -> Result<T, Problem> {
+pub(super) fn parse_query<T>(query: Result<Query<T>, QueryRejection>) -> Result<T, AdminProblem> {
     query
         .map(|Query(query)| query)
-        .map_err(|rejection| Problem::bad(rejection.body_text()))
+        .map_err(|rejection| AdminProblem::bad_request(rejection.body_text()))
 }
 
 /// Limits the size of a page. `next` tells where the following page begins.
-pub(super) fn limit(asked: Option<usize>) -> Result<usize, Problem> {
-    match asked {
+pub(super) fn limit(requested: Option<usize>) -> Result<usize, AdminProblem> {
+    match requested {
         None => Ok(LIMIT),
-        Some(0) => Err(Problem::bad("limit: at least 1")),
+        Some(0) => Err(AdminProblem::bad_request("limit: at least 1")),
         Some(n) => Ok(n.min(LIMIT_MAX)),
     }
 }

@@ -5,14 +5,14 @@ use axum::extract::State;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::Admin;
+use super::AdminState;
 use crate::base::time::rfc3339;
-use crate::marks::ledger::etcd::{Member, MemberState};
+use crate::marks::ledger::etcd::{GateStatus, GateStatusKind};
 use crate::observe::instance;
 
 /// One gate. Of another gate with `store.active: one`, only the name is known.
 #[derive(Serialize, Default, Debug)]
-struct Gate {
+struct GateJson {
     name: String,
     /// One run of the gate, as the keys in etcd name it.
     id: Option<String>,
@@ -26,14 +26,14 @@ struct Gate {
     why: Option<String>,
 }
 
-impl From<Member> for Gate {
-    fn from(member: Member) -> Gate {
-        let state = word(&member.state);
+impl From<GateStatus> for GateJson {
+    fn from(member: GateStatus) -> GateJson {
+        let state = state_label(&member.state);
         let (wait_ms, why) = match member.state {
-            MemberState::Retired { wait_left, why } => (u64::try_from(wait_left.as_millis()).ok(), why),
-            MemberState::Active | MemberState::Stopped => (None, None),
+            GateStatusKind::Retired { wait_left, why } => (u64::try_from(wait_left.as_millis()).ok(), why),
+            GateStatusKind::Active | GateStatusKind::Stopped => (None, None),
         };
-        Gate {
+        GateJson {
             name: member.who,
             id: Some(member.id.to_string()),
             state,
@@ -47,25 +47,25 @@ impl From<Member> for Gate {
 }
 
 /// `GET /api/v1/gates`. It asks nobody, so it also answers while etcd is unreachable, with what this gate knew last.
-pub(super) async fn list(State(admin): State<Admin>) -> Json<Value> {
+pub(super) async fn list(State(admin): State<AdminState>) -> Json<Value> {
     let (members, is_active) = (members(&admin), admin.keeper().is_owner());
     let mode = if members.is_some() { "all" } else { "one" };
-    let mut gates: Vec<Gate> = members.into_iter().flatten().map(Gate::from).collect();
+    let mut gates: Vec<GateJson> = members.into_iter().flatten().map(GateJson::from).collect();
     let owner = admin.agent.as_ref().and_then(|agent| agent.status().owner);
     let other_owner = owner.filter(|owner| !is_active && *owner != instance());
-    gates.extend(other_owner.map(|name| Gate {
+    gates.extend(other_owner.map(|name| GateJson {
         name,
         state: "active",
-        ..Gate::default()
+        ..GateJson::default()
     }));
     if !gates.iter().any(|gate| gate.this) {
-        gates.push(Gate {
+        gates.push(GateJson {
             name: instance(),
             state: "active",
             this: true,
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             since: Some(rfc3339(admin.metrics.recent.since_ms)),
-            ..Gate::default()
+            ..GateJson::default()
         });
     }
     for gate in gates.iter_mut().filter(|gate| gate.this && !is_active) {
@@ -76,7 +76,7 @@ pub(super) async fn list(State(admin): State<Admin>) -> Json<Value> {
 }
 
 /// Why this gate lets no fenced request through. Only for a gate that doesn't.
-pub(super) fn why_standing_by(admin: &Admin) -> String {
+pub(super) fn why_standing_by(admin: &AdminState) -> String {
     let Some(agent) = &admin.agent else {
         return admin.keeper().why_no_owner().1.to_owned();
     };
@@ -91,26 +91,29 @@ pub(super) fn why_standing_by(admin: &Admin) -> String {
         .unwrap_or_else(|| "etcd has not confirmed yet that this gate may be active".to_owned())
 }
 
-pub(super) fn set_gauges(admin: &Admin) {
-    let space = admin.agent.as_ref().and_then(|agent| agent.space());
+pub(super) fn set_gauges(admin: &AdminState) {
+    let space = admin.agent.as_ref().and_then(|agent| agent.fullest_database());
     let (size, quota) = space.map_or((0, 0), |space| (space.size, space.quota()));
     admin.metrics.owner.set_etcd_bytes(size, quota);
     if let Some(members) = members(admin) {
         for state in ["active", "stopped", "retired"] {
-            let count = members.iter().filter(|one| word(&one.state) == state).count();
+            let count = members
+                .iter()
+                .filter(|one| state_label(&one.state) == state)
+                .count();
             admin.metrics.owner.set_gates(state, count);
         }
     }
 }
 
-fn members(admin: &Admin) -> Option<Vec<Member>> {
-    admin.agent.as_ref()?.members()
+fn members(admin: &AdminState) -> Option<Vec<GateStatus>> {
+    admin.agent.as_ref()?.gates()
 }
 
-fn word(state: &MemberState) -> &'static str {
+fn state_label(state: &GateStatusKind) -> &'static str {
     match state {
-        MemberState::Active => "active",
-        MemberState::Stopped => "stopped",
-        MemberState::Retired { .. } => "retired",
+        GateStatusKind::Active => "active",
+        GateStatusKind::Stopped => "stopped",
+        GateStatusKind::Retired { .. } => "retired",
     }
 }

@@ -17,25 +17,25 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
 use super::page;
-use super::problem::Problem;
-use super::serve::Peer;
+use super::problem::AdminProblem;
+use super::serve::AdminPeer;
 use crate::base::Secret;
 use crate::observe::paced;
 
 /// What a request must show.
 #[derive(Debug)]
-pub(super) struct Guard {
+pub(super) struct AccessPolicy {
     /// The token, if there is one.
     pub(super) token: Option<Secret>,
     pub(super) has_open_reads: bool,
     /// Whether requests come over TLS.
-    pub(super) secure: bool,
+    pub(super) has_tls: bool,
 }
 
 /// Refuses requests that are not allowed. It also tells browsers not to store the answers, and not to guess
 /// their type.
-pub(super) async fn guard(State(guard): State<Arc<Guard>>, request: Request, next: Next) -> Response {
-    let mut response = match check(&request, &guard) {
+pub(super) async fn guard(State(policy): State<Arc<AccessPolicy>>, request: Request, next: Next) -> Response {
+    let mut response = match check(&request, &policy) {
         Ok(()) => next.run(request).await,
         Err(problem) => problem.into_response(),
     };
@@ -55,7 +55,7 @@ pub(super) async fn guard(State(guard): State<Arc<Guard>>, request: Request, nex
 
 const CHALLENGE: &str = "Bearer realm=\"fencegate\"";
 
-fn check(request: &Request, guard: &Guard) -> Result<(), Problem> {
+fn check(request: &Request, policy: &AccessPolicy) -> Result<(), AdminProblem> {
     let reads = matches!(*request.method(), Method::GET | Method::HEAD);
     let path = request.uri().path();
     if reads && (matches!(path, "/healthz" | "/readyz") || page::has_file(path)) {
@@ -63,8 +63,8 @@ fn check(request: &Request, guard: &Guard) -> Result<(), Problem> {
     }
     let changes_nothing = reads || matches!(path, "/api/v1/explain" | "/api/v1/upstreams/check");
     let is_open =
-        guard.has_open_reads && changes_nothing && !request.headers().contains_key(header::AUTHORIZATION);
-    if let Some(token) = guard.token.as_ref().filter(|_| !is_open) {
+        policy.has_open_reads && changes_nothing && !request.headers().contains_key(header::AUTHORIZATION);
+    if let Some(token) = policy.token.as_ref().filter(|_| !is_open) {
         check_token(request, token)?;
         // A page of another site doesn't know the token, so Host and Origin don't matter.
         return match reads {
@@ -76,12 +76,12 @@ fn check(request: &Request, guard: &Guard) -> Result<(), Problem> {
     if reads && !path.starts_with("/api/") {
         return Ok(());
     }
-    let host = named_host(request, guard.secure)?;
+    let host = named_host(request, policy.has_tls)?;
     if reads {
         return Ok(());
     }
     let headers = request.headers();
-    check_origin(headers, &host, guard.secure)?;
+    check_origin(headers, &host, policy.has_tls)?;
     check_json(headers)
 }
 
@@ -91,15 +91,15 @@ fn only_field(request: &Request, name: header::HeaderName) -> Option<&HeaderValu
     fields.next().filter(|_| fields.next().is_none())
 }
 
-fn check_token(request: &Request, token: &Secret) -> Result<(), Problem> {
+fn check_token(request: &Request, token: &Secret) -> Result<(), AdminProblem> {
     let shown = only_field(request, header::AUTHORIZATION).and_then(|field| bearer(field.as_bytes()));
     if shown.is_some_and(|shown| token.is(shown)) {
         return Ok(());
     }
-    let peer = request.extensions().get::<Peer>();
-    let peer = peer.map_or_else(String::new, |Peer(peer)| peer.to_string());
+    let peer = request.extensions().get::<AdminPeer>();
+    let peer = peer.map_or_else(String::new, |AdminPeer(peer)| peer.to_string());
     paced!(info, peer, path = ?request.uri().path(), "a request to the admin address did not have the right token");
-    Err(Problem::new(
+    Err(AdminProblem::new(
         StatusCode::UNAUTHORIZED,
         "unauthorized",
         "send the token of admin.token_file, as Authorization: Bearer TOKEN (fencegate's commands: -c FILE or --token-file FILE)",
@@ -113,7 +113,7 @@ fn bearer(field: &[u8]) -> Option<&[u8]> {
         .then(|| shown.trim_ascii())
 }
 
-fn check_json(headers: &HeaderMap) -> Result<(), Problem> {
+fn check_json(headers: &HeaderMap) -> Result<(), AdminProblem> {
     let kind = headers
         .get(header::CONTENT_TYPE)
         .and_then(|kind| kind.to_str().ok());
@@ -121,7 +121,7 @@ fn check_json(headers: &HeaderMap) -> Result<(), Problem> {
     if media_type.trim().eq_ignore_ascii_case("application/json") {
         return Ok(());
     }
-    Err(Problem::new(
+    Err(AdminProblem::new(
         StatusCode::UNSUPPORTED_MEDIA_TYPE,
         "bad-request",
         "send JSON, with Content-Type: application/json",
@@ -129,7 +129,7 @@ fn check_json(headers: &HeaderMap) -> Result<(), Problem> {
 }
 
 /// The host that the request names. Without TLS it must be this machine.
-fn named_host(request: &Request, secure: bool) -> Result<Authority, Problem> {
+fn named_host(request: &Request, has_tls: bool) -> Result<Authority, AdminProblem> {
     let field = only_field(request, header::HOST).ok_or_else(|| forbidden("send exactly one Host"))?;
     let host = field
         .to_str()
@@ -138,7 +138,7 @@ fn named_host(request: &Request, secure: bool) -> Result<Authority, Problem> {
     let Some(host) = host.filter(|host| !host.as_str().contains('@')) else {
         return Err(forbidden("the Host is not written as HOST:PORT"));
     };
-    if !secure && !is_this_machine(&host) {
+    if !has_tls && !is_this_machine(&host) {
         return Err(forbidden(
             "the Host is not this machine: use localhost or a loopback address",
         ));
@@ -158,8 +158,8 @@ fn is_this_machine(authority: &Authority) -> bool {
 }
 
 /// Only pages of this very address may send requests. Programs send no Origin.
-fn check_origin(headers: &HeaderMap, host: &Authority, secure: bool) -> Result<(), Problem> {
-    let scheme = if secure { "https" } else { "http" };
+fn check_origin(headers: &HeaderMap, host: &Authority, has_tls: bool) -> Result<(), AdminProblem> {
+    let scheme = if has_tls { "https" } else { "http" };
     let own = format!("{scheme}://{host}");
     let foreign = headers
         .get_all(header::ORIGIN)
@@ -171,8 +171,8 @@ fn check_origin(headers: &HeaderMap, host: &Authority, secure: bool) -> Result<(
     Ok(())
 }
 
-fn forbidden(detail: &str) -> Problem {
-    Problem::new(StatusCode::FORBIDDEN, "not-allowed", detail)
+fn forbidden(detail: &str) -> AdminProblem {
+    AdminProblem::new(StatusCode::FORBIDDEN, "not-allowed", detail)
 }
 
 #[cfg(test)]
@@ -182,7 +182,7 @@ mod tests {
     use axum::http::StatusCode;
     use axum::response::IntoResponse;
 
-    use super::{Guard, check};
+    use super::{AccessPolicy, check};
 
     fn judged(method: &str, path: &str, fields: &[(&str, &str)]) -> StatusCode {
         judged_at(false, method, path, fields)
@@ -192,17 +192,17 @@ mod tests {
         judged_at(true, method, path, fields)
     }
 
-    fn judged_at(secure: bool, method: &str, path: &str, fields: &[(&str, &str)]) -> StatusCode {
+    fn judged_at(has_tls: bool, method: &str, path: &str, fields: &[(&str, &str)]) -> StatusCode {
         let mut request = Request::builder().method(method).uri(path);
         for (name, value) in fields {
             request = request.header(*name, *value);
         }
-        let guard = Guard {
+        let policy = AccessPolicy {
             token: None,
             has_open_reads: false,
-            secure,
+            has_tls,
         };
-        match check(&request.body(Body::empty()).unwrap(), &guard) {
+        match check(&request.body(Body::empty()).unwrap(), &policy) {
             Ok(()) => StatusCode::OK,
             Err(problem) => problem.into_response().status(),
         }

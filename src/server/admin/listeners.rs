@@ -11,22 +11,22 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tokio::task::JoinSet;
 
-use super::problem::Problem;
-use super::{Admin, blocking, body};
-use crate::config::Listener;
-use crate::decide::rules::Mode;
-use crate::gate::{AnyGate, Asked};
+use super::problem::AdminProblem;
+use super::{AdminState, blocking, body};
+use crate::config::ListenerConfig;
+use crate::decide::rules::RuleMode;
+use crate::gate::{AnyGate, ExplainQuery};
 
 /// The listeners in use with their gates, in the order of the configuration.
-pub type Gates = Vec<(Arc<Listener>, Arc<dyn AnyGate>)>;
+pub type ListenerGates = Vec<(Arc<ListenerConfig>, Arc<dyn AnyGate>)>;
 
 /// `GET /api/v1/rules`. The requests that no rule matches have an entry without a name.
-pub(super) async fn rules(State(admin): State<Admin>) -> Result<Response, Problem> {
+pub(super) async fn rules(State(admin): State<AdminState>) -> Result<Response, AdminProblem> {
     let gates = admin.gates.load_full();
     blocking(move || counters(&gates).into_response()).await
 }
 
-fn counters(gates: &Gates) -> Json<Value> {
+fn counters(gates: &ListenerGates) -> Json<Value> {
     let mut rules = Vec::new();
     for (listener, gate) in gates {
         for (rule, counters) in gate.rule_counters() {
@@ -38,7 +38,7 @@ fn counters(gates: &Gates) -> Json<Value> {
             rules.push(json!({
                 "listener": &*listener.name,
                 "name": rule.map(|rule| &*rule.name),
-                "mode": rule.map(|rule| rule.mode).or(of_listener).map(Mode::as_str),
+                "mode": rule.map(|rule| rule.mode).or(of_listener).map(RuleMode::as_str),
                 "hits": decisions.values().filter_map(Value::as_u64).sum::<u64>(),
                 "decisions": decisions,
                 "unfenced_writes": counters.unfenced_writes(),
@@ -49,7 +49,7 @@ fn counters(gates: &Gates) -> Json<Value> {
 }
 
 /// The member `config_warnings` of the status: what `check` would have said when the configuration was read.
-pub(super) fn config_warnings(gates: &Gates) -> Value {
+pub(super) fn config_warnings(gates: &ListenerGates) -> Value {
     let all = gates
         .first()
         .and_then(|(listener, _)| listener.all_warnings.get());
@@ -59,7 +59,7 @@ pub(super) fn config_warnings(gates: &Gates) -> Value {
 }
 
 /// The member `warnings` of the status.
-pub(super) fn warnings(gates: &Gates) -> Value {
+pub(super) fn warnings(gates: &ListenerGates) -> Value {
     let mut all = Vec::new();
     for (listener, gate) in gates {
         let kept = gate
@@ -85,7 +85,7 @@ pub(super) fn warnings(gates: &Gates) -> Value {
 /// The arguments of `fencegate explain`.
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
-struct Question {
+struct ExplainBody {
     listener: String,
     #[serde(default)]
     words: Vec<String>,
@@ -98,30 +98,33 @@ struct Question {
 }
 
 /// `POST /api/v1/explain`: as `fencegate explain`, with the configuration in use.
-pub(super) async fn explain(State(admin): State<Admin>, request: Request) -> Result<Json<Value>, Problem> {
-    let question: Question = body::read(request).await?;
+pub(super) async fn explain(
+    State(admin): State<AdminState>,
+    request: Request,
+) -> Result<Json<Value>, AdminProblem> {
+    let body: ExplainBody = body::read(request).await?;
     let gates = admin.gates.load_full();
     let found = gates
         .iter()
-        .find(|(listener, _)| *listener.name == *question.listener);
+        .find(|(listener, _)| *listener.name == *body.listener);
     let Some((_, gate)) = found.cloned() else {
-        return Err(Problem::bad(format!(
+        return Err(AdminProblem::bad_request(format!(
             "no listener is named {:?}",
-            question.listener
+            body.listener
         )));
     };
-    let asked = Asked {
-        words: question.words,
-        fields: question.headers,
-        resource: question.resource,
-        token: question.token,
-        from: question.from.unwrap_or(Ipv4Addr::LOCALHOST.into()),
+    let query = ExplainQuery {
+        words: body.words,
+        fields: body.headers,
+        resource: body.resource,
+        token: body.token,
+        from: body.from.unwrap_or(Ipv4Addr::LOCALHOST.into()),
     };
-    let explain = move || match question.body {
-        Some(body) => gate.explain_with_body(&asked, body.as_bytes()),
-        None => gate.explain(&asked),
+    let explain = move || match body.body {
+        Some(body) => gate.explain_with_body(&query, body.as_bytes()),
+        None => gate.explain(&query),
     };
-    let text = blocking(explain).await?.map_err(Problem::bad)?;
+    let text = blocking(explain).await?.map_err(AdminProblem::bad_request)?;
     let findings = text.lines().filter_map(|line| line.split_once(' '));
     let findings: Vec<Value> = findings
         .map(|(label, text)| json!({ "label": label, "text": text.trim_start() }))
@@ -131,15 +134,15 @@ pub(super) async fn explain(State(admin): State<Admin>, request: Request) -> Res
 
 /// `POST /api/v1/upstreams/check`: tests all backends as the start does. It is a POST, so that a page of
 /// another site can't make the gate open connections.
-pub(super) async fn check_upstreams(State(admin): State<Admin>) -> Json<Value> {
+pub(super) async fn check_upstreams(State(admin): State<AdminState>) -> Json<Value> {
     let mut probes = JoinSet::new();
     for (index, (listener, gate)) in admin.gates.load_full().iter().cloned().enumerate() {
         probes.spawn(async move {
-            let trouble = match Arc::clone(&gate).probe().await {
-                Ok(()) => gate.try_login().await.trouble().map(str::to_owned),
-                Err(amiss) => Some(amiss.to_string()),
+            let error = match Arc::clone(&gate).probe().await {
+                Ok(()) => gate.try_login().await.error().map(str::to_owned),
+                Err(probe_error) => Some(probe_error.to_string()),
             };
-            (index, json!({ "listener": &*listener.name, "trouble": trouble }))
+            (index, json!({ "listener": &*listener.name, "trouble": error }))
         });
     }
     let mut found = probes.join_all().await;

@@ -12,9 +12,9 @@ mod fences;
 pub(crate) mod floors;
 mod gates;
 mod guard;
+mod legacy_config;
 mod listeners;
 mod lock_services;
-mod older;
 mod operate;
 mod page;
 mod problem;
@@ -37,33 +37,35 @@ use axum::{Json, Router};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-pub use self::effective::Effective;
-use self::guard::Guard;
-pub use self::listeners::Gates;
-use self::problem::Problem;
+pub use self::effective::EffectiveConfig;
+use self::guard::AccessPolicy;
+pub use self::listeners::ListenerGates;
+use self::problem::AdminProblem;
 pub(crate) use self::reload::OLD_WRITES_WAIT_MAX;
-pub use self::reload::{NotReloaded, Reload, Reloaded};
+pub use self::reload::{ReloadError, ReloadReport, ReloadRequest};
 pub use self::serve::serve;
 use crate::base::Secret;
 use crate::base::clock::wall_ms;
 use crate::base::time::rfc3339;
 use crate::marks::keeper::{CurrentKeeper, Keeper};
-use crate::marks::ledger::etcd::{self, Agent};
+use crate::marks::ledger::etcd::{self, EtcdAgent};
 use crate::net::ServerTls;
-use crate::observe::log::Lines;
-use crate::observe::{Levels, Metrics, TextFormat};
+use crate::observe::log::LogHandle;
+use crate::observe::{GaugeLevels, Metrics, MetricsFormat};
+#[doc(hidden)]
+pub use crate::released::names::server::admin::*;
 
 /// What the admin address shows and acts on.
 #[derive(Clone, Debug)]
-pub struct Admin {
+pub struct AdminState {
     /// The fences.
     pub current_keeper: Arc<CurrentKeeper>,
     /// The agent that watches the ownership of a shared store.
-    pub agent: Option<Arc<Agent>>,
+    pub agent: Option<Arc<EtcdAgent>>,
     /// The metrics.
     pub metrics: Arc<Metrics>,
     /// The log, which counts the lines that it had to drop.
-    pub log: Lines,
+    pub log: LogHandle,
     /// How many connections may be open at the same time.
     pub connections_max: usize,
     /// Whether this instance takes writes: from the moment that every listener is open until it is told to
@@ -74,26 +76,26 @@ pub struct Admin {
     /// The token that clients must show, if there is one.
     pub token: Option<Secret>,
     /// The configuration in use.
-    pub effective: Arc<ArcSwap<Effective>>,
+    pub effective: Arc<ArcSwap<EffectiveConfig>>,
     /// The listeners in use.
-    pub gates: Arc<ArcSwap<Gates>>,
+    pub gates: Arc<ArcSwap<ListenerGates>>,
     /// Takes orders to read the configuration again.
-    pub reloads: mpsc::Sender<Reload>,
+    pub reloads: mpsc::Sender<ReloadRequest>,
 }
 
-impl Admin {
+impl AdminState {
     fn keeper(&self) -> Arc<Keeper> {
         self.current_keeper.get()
     }
 }
 
-fn router(admin: Admin) -> Router {
+fn router(admin: AdminState) -> Router {
     let gates = admin.gates.load_full();
     let has_open_reads = gates.iter().any(|(listener, _)| listener.added.has_open_reads);
-    let guard = Guard {
+    let guard = AccessPolicy {
         token: admin.token.clone(),
         has_open_reads,
-        secure: admin.tls.is_some(),
+        has_tls: admin.tls.is_some(),
     };
     page::routes()
         .route("/healthz", get(|| async { "alive\n" }))
@@ -125,9 +127,9 @@ fn router(admin: Admin) -> Router {
             post(upstreams::forget_primary),
         )
         .route("/api/v1/status", get(status))
-        .fallback(|| async { Problem::new(StatusCode::NOT_FOUND, "not-found", "there is nothing here") })
+        .fallback(|| async { AdminProblem::new(StatusCode::NOT_FOUND, "not-found", "there is nothing here") })
         .method_not_allowed_fallback(|| async {
-            Problem::new(
+            AdminProblem::new(
                 StatusCode::METHOD_NOT_ALLOWED,
                 "method-not-allowed",
                 "this path does not take this method",
@@ -144,21 +146,21 @@ fn router(admin: Admin) -> Router {
 /// token go on. A listener without a primary counts only with `?upstreams`: the others go on. The wait after a crash
 /// changes nothing, because only raises have to wait, and another instance could not help. A role counts until its first keys
 /// have come, and later only with `?upstreams`. With `?unfenced`, the lease doesn't count if SQL work can go on without it.
-async fn readyz(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Response {
+async fn readyz(State(admin): State<AdminState>, RawQuery(query): RawQuery) -> Response {
     let (mut code, mut body) = readiness(&admin);
     let options = query.as_deref().unwrap_or_default().split('&');
-    let asks = |name| {
+    let has_option = |name| {
         options
             .clone()
             .any(|option| option.split('=').next() == Some(name))
     };
-    if asks("unfenced") && !asks("store") && serves_unfenced(&admin) {
+    if has_option("unfenced") && !has_option("store") && serves_unfenced(&admin) {
         code = StatusCode::OK;
     }
-    if asks("upstreams") && body["upstreams"] == "failing" {
+    if has_option("upstreams") && body["upstreams"] == "failing" {
         code = StatusCode::SERVICE_UNAVAILABLE;
     }
-    if asks("store")
+    if has_option("store")
         && let Some(why) = why_unwritable(&admin)
     {
         code = StatusCode::SERVICE_UNAVAILABLE;
@@ -171,27 +173,27 @@ async fn readyz(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Respon
 }
 
 /// Whether SQL work that names no resource is served, with or without the lease.
-fn serves_unfenced(admin: &Admin) -> bool {
+fn serves_unfenced(admin: &AdminState) -> bool {
     let gates = admin.gates.load();
     gates
         .iter()
         .any(|(listener, _)| listener.behaviour.serves_unfenced_without_etcd)
-        && admin.current_keeper.etcd().belongs_to_crew()
+        && admin.current_keeper.etcd().belongs_to_group()
         && admin.ready.load(Ordering::SeqCst)
         && upstreams::have_had_keys(admin)
 }
 
 /// Why no mark could be saved now.
-fn why_unwritable(admin: &Admin) -> Option<String> {
+fn why_unwritable(admin: &AdminState) -> Option<String> {
     let of_disk = || "the marks can't be saved; check the disk's free space, and the log".to_owned();
     match &admin.agent {
         Some(agent) => agent.why_unwritable(),
-        None => admin.keeper().store_is_failing().then(of_disk),
+        None => admin.keeper().ledger_is_failing().then(of_disk),
     }
 }
 
 /// The body of `/readyz`, and more about this instance.
-async fn status(State(admin): State<Admin>) -> Json<Value> {
+async fn status(State(admin): State<AdminState>) -> Json<Value> {
     let (keeper, metrics) = (admin.keeper(), &admin.metrics);
     let (_, mut body) = readiness(&admin);
     body["version"] = json!(env!("CARGO_PKG_VERSION"));
@@ -202,14 +204,19 @@ async fn status(State(admin): State<Admin>) -> Json<Value> {
     body["in_doubt"] = json!(keeper.in_doubt());
     body["last_reload_successful"] = json!(metrics.last_reload_successful());
     body["log_lines_dropped"] = json!(admin.log.dropped());
-    body["listeners"] = upstreams::listed(&admin);
+    body["listeners"] = upstreams::listeners_json(&admin);
     body["config_warnings"] = listeners::config_warnings(&admin.gates.load());
     body["warnings"] = listeners::warnings(&admin.gates.load());
     body["marks_warning"] = json!(warning_of_empty_start(metrics));
-    body["store_warning"] = json!(admin.agent.as_ref().and_then(|agent| agent.space()?.warning()));
+    body["store_warning"] = json!(
+        admin
+            .agent
+            .as_ref()
+            .and_then(|agent| agent.fullest_database()?.warning())
+    );
     let locks = metrics.locks.all().into_iter();
     body["locks"] = locks
-        .map(|(name, trouble)| json!({ "name": name, "trouble": trouble, "went_back": metrics.locks.went_back(&name) }))
+        .map(|(name, error)| json!({ "name": name, "trouble": error, "went_back": metrics.locks.went_back(&name) }))
         .collect();
     Json(body)
 }
@@ -226,7 +233,7 @@ fn warning_of_empty_start(metrics: &Metrics) -> Option<String> {
     })
 }
 
-fn readiness(admin: &Admin) -> (StatusCode, Value) {
+fn readiness(admin: &AdminState) -> (StatusCode, Value) {
     let keeper = admin.keeper();
     let owner = keeper.is_owner();
     let ready = admin.ready.load(Ordering::SeqCst) && owner && upstreams::have_had_keys(admin);
@@ -236,19 +243,19 @@ fn readiness(admin: &Admin) -> (StatusCode, Value) {
         StatusCode::SERVICE_UNAVAILABLE
     };
     let status = admin.agent.as_ref().map(|agent| agent.status());
-    let trouble = status.as_ref().and_then(|status| {
+    let error = status.as_ref().and_then(|status| {
         let untrusted = status.history.as_deref().map(|why| ("doubtful", why));
         let unreachable = status.unreachable.as_deref();
-        let lapsed = "the owner's lease could not be renewed in time";
-        let unreachable = unreachable.or((status.role == etcd::Role::Lapsed).then_some(lapsed));
+        let expired = "the owner's lease could not be renewed in time";
+        let unreachable = unreachable.or((status.role == etcd::OwnershipRole::Lapsed).then_some(expired));
         untrusted.or(unreachable.map(|why| ("unreachable", why)))
     });
-    let (store, why) = match trouble {
+    let (store, why) = match error {
         Some((word, why)) => (word, Some(why)),
-        None if keeper.store_is_failing() || !owner && admin.agent.is_none() => ("failing", None),
+        None if keeper.ledger_is_failing() || !owner && admin.agent.is_none() => ("failing", None),
         None => ("ok", None),
     };
-    let left_ms = keeper.hold_left().as_micros().div_ceil(1000);
+    let left_ms = keeper.recovery_wait_left().as_micros().div_ceil(1000);
     let mut body = json!({
         "ready": ready,
         "role": if owner { "active" } else { "standby" },
@@ -272,9 +279,9 @@ fn readiness(admin: &Admin) -> (StatusCode, Value) {
     (code, body)
 }
 
-async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> Result<Response, Problem> {
+async fn metrics(State(admin): State<AdminState>, headers: HeaderMap) -> Result<Response, AdminProblem> {
     let keeper = admin.keeper();
-    let levels = Levels {
+    let levels = GaugeLevels {
         in_flight: keeper.in_flight(),
         in_doubt: i64::try_from(keeper.in_doubt()).unwrap_or(i64::MAX),
         fences: i64::try_from(keeper.fences()).unwrap_or(i64::MAX),
@@ -284,7 +291,7 @@ async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> Result<Respo
     };
     let floors = i64::try_from(keeper.fences.floors().all().len()).unwrap_or(i64::MAX);
     admin.metrics.forgetting.floors.set(floors);
-    let format = wanted(&headers);
+    let format = accepted_format(&headers);
     let kind = [(header::CONTENT_TYPE, format.content_type())];
     blocking(move || {
         upstreams::set_gauges(&admin);
@@ -295,31 +302,31 @@ async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> Result<Respo
 }
 
 /// `OpenMetrics` for clients that ask for it. All others get the older text format.
-fn wanted(headers: &HeaderMap) -> TextFormat {
+fn accepted_format(headers: &HeaderMap) -> MetricsFormat {
     let names_it = headers.get_all(header::ACCEPT).iter().any(|value| {
         value
             .to_str()
             .is_ok_and(|text| text.contains("application/openmetrics-text"))
     });
     if names_it {
-        TextFormat::OpenMetrics
+        MetricsFormat::OpenMetrics
     } else {
-        TextFormat::Prometheus
+        MetricsFormat::Prometheus
     }
 }
 
-async fn config(State(admin): State<Admin>) -> Result<Response, Problem> {
+async fn config(State(admin): State<AdminState>) -> Result<Response, AdminProblem> {
     let effective = admin.effective.load_full();
     blocking(move || {
         let mut json = effective.json.clone();
-        older::add_members(&mut json);
+        legacy_config::add_legacy_fields(&mut json);
         Json(json).into_response()
     })
     .await
 }
 
 /// Does slow work on another thread, because this thread also accepts the clients' connections.
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Problem> {
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, AdminProblem> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", error.to_string()))
+    done.map_err(|error| AdminProblem::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", error.to_string()))
 }

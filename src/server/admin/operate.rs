@@ -5,76 +5,80 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use serde::Serialize;
 
-use super::Admin;
-use super::body::{self, RaiseOrder, ResetOrder, TokenText, check_reason, check_resource, wait_max};
-use super::fences::{Fence, idle_view, show};
-use super::problem::Problem;
-use super::serve::Peer;
+use super::AdminState;
+use super::body::{self, RaiseBody, ResetBody, TokenText, check_reason, check_resource, wait_max};
+use super::fences::{FenceJson, idle_view, show};
+use super::problem::AdminProblem;
+use super::serve::AdminPeer;
 use crate::base::{Reason, Token, TokenFormat};
-use crate::marks::keeper::{Awaited, OperatorError, Reset, ResetOutcome};
-use crate::marks::ledger::StoreError;
+use crate::marks::keeper::{OperatorError, RaiseBlocker, ResetOutcome, ResetRequest};
+use crate::marks::ledger::LedgerError;
 
 /// `POST /api/v1/fences/raise`: raises the mark as a request with this token would. It answers when older
 /// writes are settled and the mark is durable.
-pub(super) async fn raise(State(admin): State<Admin>, request: Request) -> Result<Json<Fence>, Problem> {
-    let order: RaiseOrder = body::read(request).await?;
-    check_resource(&order.resource)?;
-    let wait_max = wait_max(order.timeout.as_deref())?;
-    let resource = order.resource;
+pub(super) async fn raise(
+    State(admin): State<AdminState>,
+    request: Request,
+) -> Result<Json<FenceJson>, AdminProblem> {
+    let body: RaiseBody = body::read(request).await?;
+    check_resource(&body.resource)?;
+    let wait_max = wait_max(body.timeout.as_deref())?;
+    let resource = body.resource;
     let known = known_format(&admin, &resource).await?;
-    let format = match (known, order.format.map(TokenFormat::from)) {
-        (Some(known), Some(asked)) if known != asked => {
+    let format = match (known, body.format.map(TokenFormat::from)) {
+        (Some(known), Some(requested)) if known != requested => {
             let detail = format!(
                 "format: this resource's tokens are {}; only a reset changes that",
                 known.as_str()
             );
-            return Err(Problem::bad(detail).about(&resource));
+            return Err(AdminProblem::bad_request(detail).about(&resource));
         }
-        (known, asked) => chosen(&admin, known.or(asked))?,
+        (known, requested) => format_or_default(&admin, known.or(requested))?,
     };
-    let token = token(&admin, &resource, &order.token, format)?;
+    let token = parse_token(&admin, &resource, &body.token, format)?;
     let keeper = admin.keeper();
     let raising = keeper.raise(&resource, token, format);
     match tokio::time::timeout(wait_max, raising).await {
-        Ok(Ok(())) => Ok(Json(after(&admin, resource, token, format).await)),
+        Ok(Ok(())) => Ok(Json(fence_after_change(&admin, resource, token, format).await)),
         Ok(Err(error)) => {
             let is_floor = keeper.fences.floor_of(&resource, format).is_some();
-            Err(refused(&error, &resource, format, is_floor).with_token(format.show(token).to_string()))
+            Err(refusal_problem(&error, &resource, format, is_floor)
+                .with_token(format.show(token).to_string()))
         }
-        Err(_late) => Err(still_waits(&admin, &resource)),
+        Err(_late) => Err(timeout_problem(&admin, &resource)),
     }
 }
 
 /// What a reset did.
 #[derive(Serialize, Debug)]
-pub(super) struct Done {
+pub(super) struct ResetResponse {
     resource: String,
     /// The highest token seen before the reset. `None` if there was none.
     before: Option<String>,
     after: String,
-    fence: Fence,
+    fence: FenceJson,
 }
 
 /// `POST /api/v1/fences/reset`: the only way to lower a mark. It cuts flights that have not passed their
 /// commit point, and waits for the others. Then it stores the mark together with its line of the audit trail,
 /// and answers.
 pub(super) async fn reset(
-    State(admin): State<Admin>,
-    Extension(Peer(peer)): Extension<Peer>,
+    State(admin): State<AdminState>,
+    Extension(AdminPeer(peer)): Extension<AdminPeer>,
     request: Request,
-) -> Result<Json<Done>, Problem> {
-    let order: ResetOrder = body::read(request).await?;
-    check_resource(&order.resource)?;
-    let reason = check_reason(&order.reason)?.to_owned();
-    let wait_max = wait_max(order.timeout.as_deref())?;
-    let resource = order.resource;
+) -> Result<Json<ResetResponse>, AdminProblem> {
+    let body: ResetBody = body::read(request).await?;
+    check_resource(&body.resource)?;
+    let reason = check_reason(&body.reason)?.to_owned();
+    let wait_max = wait_max(body.timeout.as_deref())?;
+    let resource = body.resource;
     let known = known_format(&admin, &resource).await?;
-    let format = chosen(&admin, order.format.map(TokenFormat::from).or(known))?;
-    let token = token(&admin, &resource, &order.token, format)?;
+    let format = format_or_default(&admin, body.format.map(TokenFormat::from).or(known))?;
+    let token = parse_token(&admin, &resource, &body.token, format)?;
     let was = known.unwrap_or(format);
     tracing::warn!(?resource, to = %format.show(token), ?reason, %peer, "an operator is resetting a fence");
     let keeper = admin.keeper();
-    let reset = Reset {
+    let reset = ResetRequest {
         resource: resource.clone(),
         token,
         format,
@@ -84,16 +88,16 @@ pub(super) async fn reset(
     };
     match tokio::time::timeout(wait_max, keeper.reset_from(reset, None)).await {
         Ok(Ok(ResetOutcome::MarkChanged)) => {
-            Err(Problem::new(StatusCode::CONFLICT, "mark-changed", MARK_CHANGED).about(&resource))
+            Err(AdminProblem::new(StatusCode::CONFLICT, "mark-changed", MARK_CHANGED).about(&resource))
         }
-        Ok(Ok(ResetOutcome::Done(before))) => Ok(Json(Done {
+        Ok(Ok(ResetOutcome::Done(before))) => Ok(Json(ResetResponse {
             before: before.map(|token| was.show(token).to_string()),
             after: format.show(token).to_string(),
-            fence: after(&admin, resource.clone(), token, format).await,
+            fence: fence_after_change(&admin, resource.clone(), token, format).await,
             resource,
         })),
-        Ok(Err(error)) => Err(refused(&error, &resource, format, false)),
-        Err(_late) => Err(still_waits(&admin, &resource)),
+        Ok(Err(error)) => Err(refusal_problem(&error, &resource, format, false)),
+        Err(_late) => Err(timeout_problem(&admin, &resource)),
     }
 }
 
@@ -102,7 +106,7 @@ const MARK_CHANGED: &str = "another gate has changed the mark while this reset w
 
 /// The format of this resource's tokens, if a token was ever seen. If the store can't be read, nothing may be
 /// changed.
-async fn known_format(admin: &Admin, resource: &str) -> Result<Option<TokenFormat>, Problem> {
+async fn known_format(admin: &AdminState, resource: &str) -> Result<Option<TokenFormat>, AdminProblem> {
     let view = show(admin, resource.to_owned()).await?;
     Ok(view
         .filter(|view| view.highest.is_some() || view.mark.is_some())
@@ -110,16 +114,21 @@ async fn known_format(admin: &Admin, resource: &str) -> Result<Option<TokenForma
 }
 
 /// This format. If there is none, the format that all rules have.
-fn chosen(admin: &Admin, format: Option<TokenFormat>) -> Result<TokenFormat, Problem> {
+fn format_or_default(admin: &AdminState, format: Option<TokenFormat>) -> Result<TokenFormat, AdminProblem> {
     format.or(admin.effective.load().format).ok_or_else(|| {
-        Problem::bad(
+        AdminProblem::bad_request(
             "format: no token was seen for this resource, and the rules have different formats; set format to integer, hex or pair",
         )
     })
 }
 
 /// Reads the token. Refuses a format that can't be compared with the tokens of the rules.
-fn token(admin: &Admin, resource: &str, text: &TokenText, format: TokenFormat) -> Result<Token, Problem> {
+fn parse_token(
+    admin: &AdminState,
+    resource: &str,
+    text: &TokenText,
+    format: TokenFormat,
+) -> Result<Token, AdminProblem> {
     let effective = admin.effective.load();
     let Some(other) = effective.kinds.other(resource, format) else {
         return text.read(format).map_err(|problem| problem.about(resource));
@@ -130,17 +139,27 @@ fn token(admin: &Admin, resource: &str, text: &TokenText, format: TokenFormat) -
         other.format.as_str(),
         format.as_str()
     );
-    Err(Problem::bad(detail).about(resource))
+    Err(AdminProblem::bad_request(detail).about(resource))
 }
 
 /// The fence as it stands now. What was asked for is done, also where the store can't be read at this moment.
-async fn after(admin: &Admin, resource: String, token: Token, format: TokenFormat) -> Fence {
+async fn fence_after_change(
+    admin: &AdminState,
+    resource: String,
+    token: Token,
+    format: TokenFormat,
+) -> FenceJson {
     let view = show(admin, resource.clone()).await.ok().flatten();
-    Fence::from(view.unwrap_or_else(|| idle_view(resource, Some(token), format)))
+    FenceJson::from(view.unwrap_or_else(|| idle_view(resource, Some(token), format)))
 }
 
 /// `is_floor` says that the resource has no mark, and falls under a floor.
-pub(super) fn refused(error: &OperatorError, resource: &str, format: TokenFormat, is_floor: bool) -> Problem {
+pub(super) fn refusal_problem(
+    error: &OperatorError,
+    resource: &str,
+    format: TokenFormat,
+    is_floor: bool,
+) -> AdminProblem {
     let problem = match error {
         OperatorError::Stale { highest } => {
             let highest = format.show(*highest).to_string();
@@ -152,7 +171,7 @@ pub(super) fn refused(error: &OperatorError, resource: &str, format: TokenFormat
                     "the token is lower than {highest}, the highest one seen; only a reset can lower the mark"
                 ),
             };
-            Problem::new(
+            AdminProblem::new(
                 StatusCode::PRECONDITION_FAILED,
                 Reason::StaleToken.as_str(),
                 detail,
@@ -160,36 +179,36 @@ pub(super) fn refused(error: &OperatorError, resource: &str, format: TokenFormat
             .with_highest(highest)
         }
         OperatorError::ResetUnderWay => {
-            Problem::new(StatusCode::CONFLICT, "reset-under-way", error.to_string())
+            AdminProblem::new(StatusCode::CONFLICT, "reset-under-way", error.to_string())
         }
-        OperatorError::NotOwner | OperatorError::Store(StoreError::NotOwner) => {
-            Problem::later(Reason::NotOwner, error.to_string())
+        OperatorError::NotOwner | OperatorError::Store(LedgerError::NotOwner) => {
+            AdminProblem::unavailable(Reason::NotOwner, error.to_string())
         }
         OperatorError::Unstored | OperatorError::Store(_) => {
-            Problem::later(Reason::StoreUnavailable, error.to_string())
+            AdminProblem::unavailable(Reason::StoreUnavailable, error.to_string())
         }
     };
     problem.about(resource)
 }
 
 /// The answer when the time of the operator is over. The raise or reset goes on.
-pub(super) fn still_waits(admin: &Admin, resource: &str) -> Problem {
+pub(super) fn timeout_problem(admin: &AdminState, resource: &str) -> AdminProblem {
     let keeper = admin.keeper();
-    let problem = if keeper.store_is_failing() {
-        Problem::later(
+    let problem = if keeper.ledger_is_failing() {
+        AdminProblem::unavailable(
             Reason::StoreUnavailable,
             "the mark can't be stored now; fencegate keeps trying",
         )
     } else {
-        let detail = match keeper.awaited(resource) {
+        let detail = match keeper.blocker_of(resource) {
             None => "older writes have not settled yet; the change is made as soon as they have".to_owned(),
-            Some((Awaited::EarlierRun | Awaited::LostMarks, why)) => format!(
+            Some((RaiseBlocker::EarlierRun | RaiseBlocker::LostMarks, why)) => format!(
                 "{why}: the wait after a crash lasts for another {} ms; the change is made after that",
-                keeper.hold_left().as_millis()
+                keeper.recovery_wait_left().as_millis()
             ),
             Some((_, why)) => format!("{why}; the change is made when this wait is over"),
         };
-        Problem::later(Reason::Draining, detail)
+        AdminProblem::unavailable(Reason::Draining, detail)
     };
     problem.about(resource)
 }

@@ -6,7 +6,7 @@ use axum::Router;
 use axum::http::header;
 use axum::routing::get;
 
-use super::Admin;
+use super::AdminState;
 
 /// Only the page's own files run, text never becomes markup, and no other site can frame the page.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
@@ -47,7 +47,7 @@ const FILES: &[(&str, &str, &str)] = &[
 ];
 
 /// A route for each file.
-pub(super) fn routes() -> Router<Admin> {
+pub(super) fn routes() -> Router<AdminState> {
     FILES.iter().fold(Router::new(), |router, &(path, kind, text)| {
         let fields = [
             (header::CONTENT_TYPE, kind),

@@ -5,14 +5,14 @@ use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 
 use crate::base::Reason;
-use crate::marks::ledger::StoreError;
+use crate::marks::ledger::LedgerError;
 
 /// A refusal or a failure. It is boxed, so that results stay small.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Problem(Box<Members>);
+pub(super) struct AdminProblem(Box<ProblemFields>);
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
-struct Members {
+struct ProblemFields {
     r#type: &'static str,
     title: &'static str,
     #[serde(serialize_with = "as_number")]
@@ -29,10 +29,10 @@ struct Members {
     reloaded: Option<serde_json::Value>,
 }
 
-impl Problem {
+impl AdminProblem {
     /// A problem; `detail` says what to do.
-    pub(super) fn new(status: StatusCode, reason: &'static str, detail: impl Into<String>) -> Problem {
-        Problem(Box::new(Members {
+    pub(super) fn new(status: StatusCode, reason: &'static str, detail: impl Into<String>) -> AdminProblem {
+        AdminProblem(Box::new(ProblemFields {
             r#type: "about:blank",
             title: status.canonical_reason().unwrap_or("Refused"),
             status,
@@ -46,52 +46,52 @@ impl Problem {
     }
 
     /// The request can't be understood.
-    pub(super) fn bad(detail: impl Into<String>) -> Problem {
-        Problem::new(StatusCode::BAD_REQUEST, Reason::BadRequest.as_str(), detail)
+    pub(super) fn bad_request(detail: impl Into<String>) -> AdminProblem {
+        AdminProblem::new(StatusCode::BAD_REQUEST, Reason::BadRequest.as_str(), detail)
     }
 
     /// It can't be done now, but perhaps later.
-    pub(super) fn later(reason: Reason, detail: impl Into<String>) -> Problem {
-        Problem::new(StatusCode::SERVICE_UNAVAILABLE, reason.as_str(), detail)
+    pub(super) fn unavailable(reason: Reason, detail: impl Into<String>) -> AdminProblem {
+        AdminProblem::new(StatusCode::SERVICE_UNAVAILABLE, reason.as_str(), detail)
     }
 
     /// The store can't be read.
-    pub(super) fn unread(error: &StoreError) -> Problem {
+    pub(super) fn ledger_unreadable(error: &LedgerError) -> AdminProblem {
         let reason = match error {
-            StoreError::NotOwner => Reason::NotOwner,
-            StoreError::Full(_) | StoreError::Failed(_) | StoreError::Away(_) | StoreError::Closed => {
+            LedgerError::NotOwner => Reason::NotOwner,
+            LedgerError::Full(_) | LedgerError::Failed(_) | LedgerError::Away(_) | LedgerError::Closed => {
                 Reason::StoreUnavailable
             }
         };
-        Problem::later(reason, format!("{error}; nothing was shown or changed"))
+        AdminProblem::unavailable(reason, format!("{error}; nothing was shown or changed"))
     }
 
     /// The resource that it is about.
-    pub(super) fn about(mut self, resource: &str) -> Problem {
+    pub(super) fn about(mut self, resource: &str) -> AdminProblem {
         self.0.resource = Some(resource.into());
         self
     }
 
     /// The token that was presented.
-    pub(super) fn with_token(mut self, token: String) -> Problem {
+    pub(super) fn with_token(mut self, token: String) -> AdminProblem {
         self.0.token = Some(token);
         self
     }
 
     /// The highest token seen.
-    pub(super) fn with_highest(mut self, highest: String) -> Problem {
+    pub(super) fn with_highest(mut self, highest: String) -> AdminProblem {
         self.0.highest = Some(highest);
         self
     }
 
     /// What a reload has changed all the same.
-    pub(super) fn with_reloaded(mut self, reloaded: serde_json::Value) -> Problem {
+    pub(super) fn with_reloaded(mut self, reloaded: serde_json::Value) -> AdminProblem {
         self.0.reloaded = Some(reloaded);
         self
     }
 }
 
-impl IntoResponse for Problem {
+impl IntoResponse for AdminProblem {
     fn into_response(self) -> Response {
         let body = serde_json::to_vec(&self.0).expect("strings and numbers are always JSON");
         let kind = [(header::CONTENT_TYPE, "application/problem+json")];

@@ -10,13 +10,13 @@ use axum::extract::{Query, State};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::fences::{limit, understood};
-use super::problem::Problem;
-use super::remarks::remarked;
-use super::{Admin, blocking};
+use super::fences::{limit, parse_query};
+use super::problem::AdminProblem;
+use super::remarks::remark_fields;
+use super::{AdminState, blocking};
 use crate::base::time::rfc3339;
-use crate::observe::recent::{Cause, HandOver, RepeatedRefusal, Succession};
-use crate::observe::statement::{Raiser, Remarks};
+use crate::observe::recent::{HandOver, HandOverCause, RepeatedRefusal, TimelineWithRaisers};
+use crate::observe::statement::{EventRemarks, RaiserInfo};
 
 /// If not all refusals fit into an answer, it has at most so many for one client, listener and reason.
 const SIMILAR_MAX: usize = 5;
@@ -36,10 +36,10 @@ pub(super) struct RefusalsQuery {
 
 /// `GET /api/v1/refusals`: the latest first.
 pub(super) async fn refusals(
-    State(admin): State<Admin>,
+    State(admin): State<AdminState>,
     query: Result<Query<RefusalsQuery>, QueryRejection>,
-) -> Result<Json<Value>, Problem> {
-    let query = understood(query)?;
+) -> Result<Json<Value>, AdminProblem> {
+    let query = parse_query(query)?;
     let limit = limit(query.limit)?;
     blocking(move || {
         let mut found = admin.metrics.recent.refusals_with_remarks();
@@ -56,7 +56,7 @@ pub(super) async fn refusals(
 }
 
 impl RefusalsQuery {
-    fn selects(&self, one: &RepeatedRefusal, remarks: &Remarks) -> bool {
+    fn selects(&self, one: &RepeatedRefusal, remarks: &EventRemarks) -> bool {
         let refused = &one.example.refused;
         let is = |wanted: &Option<String>, text: Option<&str>| {
             wanted
@@ -76,7 +76,7 @@ impl RefusalsQuery {
 }
 
 /// Whether each of the words is part of a text of the refusal, in upper or lower case.
-fn mentions(one: &RepeatedRefusal, remarks: &Remarks, words: &str) -> bool {
+fn mentions(one: &RepeatedRefusal, remarks: &EventRemarks, words: &str) -> bool {
     let refused = &one.example.refused;
     let mut text = format!(
         "{} {} {}",
@@ -107,7 +107,7 @@ fn mentions(one: &RepeatedRefusal, remarks: &Remarks, words: &str) -> bool {
 }
 
 /// Keeps a flood of one client from hiding the other clients.
-fn thin_out(found: &mut Vec<(RepeatedRefusal, Remarks)>) {
+fn thin_out(found: &mut Vec<(RepeatedRefusal, EventRemarks)>) {
     let mut counts = HashMap::new();
     found.retain(|(one, _)| {
         let refused = &one.example.refused;
@@ -119,7 +119,7 @@ fn thin_out(found: &mut Vec<(RepeatedRefusal, Remarks)>) {
     });
 }
 
-fn show_refusal((one, remarks): &(RepeatedRefusal, Remarks)) -> Value {
+fn show_refusal((one, remarks): &(RepeatedRefusal, EventRemarks)) -> Value {
     let refused = &one.example.refused;
     let mut shown = json!({
         "id": format!("{:x}", one.id),
@@ -142,7 +142,7 @@ fn show_refusal((one, remarks): &(RepeatedRefusal, Remarks)) -> Value {
         "raised_by": refused.last_raise.map(|last| last.by.to_string()),
         "raised_at": refused.last_raise.map(|last| rfc3339(last.at_ms)),
     });
-    remarked(remarks, true).for_each(|(name, value)| shown[name] = value);
+    remark_fields(remarks, true).for_each(|(name, value)| shown[name] = value);
     shown
 }
 
@@ -156,16 +156,16 @@ pub(super) struct TimelinesQuery {
 
 /// `GET /api/v1/timelines`: the resource with the latest hand-over first.
 pub(super) async fn timelines(
-    State(admin): State<Admin>,
+    State(admin): State<AdminState>,
     query: Result<Query<TimelinesQuery>, QueryRejection>,
-) -> Result<Json<Value>, Problem> {
-    let query = understood(query)?;
+) -> Result<Json<Value>, AdminProblem> {
+    let query = parse_query(query)?;
     let limit = limit(query.limit)?;
     blocking(move || {
         let recent = &admin.metrics.recent;
         let mut found = match &query.resource {
-            Some(resource) => Vec::from_iter(recent.succession(resource)),
-            None => recent.successions(),
+            Some(resource) => Vec::from_iter(recent.timeline_with_raisers(resource)),
+            None => recent.timelines_with_raisers(),
         };
         found.retain(|one| {
             query
@@ -179,23 +179,23 @@ pub(super) async fn timelines(
     .await
 }
 
-fn show_timeline(Succession { timeline, raisers }: &Succession) -> Value {
+fn show_timeline(TimelineWithRaisers { timeline, raisers }: &TimelineWithRaisers) -> Value {
     let hand_overs = timeline.hand_overs.iter().zip(raisers.iter());
     let hand_overs: Vec<Value> = hand_overs.rev().map(show_hand_over).collect();
     json!({ "resource": timeline.resource, "in_turns": timeline.in_turns(), "hand_overs": hand_overs })
 }
 
-fn show_hand_over((one, raiser): (&HandOver, &Raiser)) -> Value {
+fn show_hand_over((one, raiser): (&HandOver, &RaiserInfo)) -> Value {
     let mut shown = match &one.cause {
-        Cause::Raise { by, drained } => {
+        HandOverCause::Raise { by, drained } => {
             let drained_ms = u64::try_from(drained.as_millis()).unwrap_or(u64::MAX);
             json!({ "type": "raise", "by": by.to_string(), "drained_ms": drained_ms })
         }
-        Cause::Reset { by, reason } => json!({ "type": "reset", "by": by, "reason": reason }),
+        HandOverCause::Reset { by, reason } => json!({ "type": "reset", "by": by, "reason": reason }),
     };
     shown["at"] = json!(rfc3339(one.at_ms));
     shown["token"] = json!(one.token);
     shown["before"] = json!(one.before);
-    remarked(&Remarks::of(raiser), false).for_each(|(name, value)| shown[name] = value);
+    remark_fields(&EventRemarks::of(raiser), false).for_each(|(name, value)| shown[name] = value);
     shown
 }

@@ -11,21 +11,21 @@ use serde_json::json;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use super::problem::Problem;
-use super::{Admin, blocking, body};
+use super::problem::AdminProblem;
+use super::{AdminState, blocking, body};
 
 /// An order to read the configuration file again, and to use it if it is valid.
 #[derive(Debug)]
-pub struct Reload {
+pub struct ReloadRequest {
     /// Stop fencing requests under earlier names of their resources.
     pub forget_old_names: bool,
     /// Where the outcome goes.
-    pub reply: oneshot::Sender<Result<Reloaded, NotReloaded>>,
+    pub reply: oneshot::Sender<Result<ReloadReport, ReloadError>>,
 }
 
 /// What a new configuration has changed.
 #[derive(Clone, PartialEq, Eq, Serialize, Debug, Default)]
-pub struct Reloaded {
+pub struct ReloadReport {
     /// The file that the gate has read.
     pub file: String,
     /// The keys whose values have changed.
@@ -41,33 +41,36 @@ pub struct Reloaded {
 /// Why the new configuration was refused, with a line for each problem.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct NotReloaded(pub String);
+pub struct ReloadError(pub String);
 
 /// The body of the request.
 #[derive(Deserialize, Debug, Default)]
 #[serde(deny_unknown_fields, default)]
-struct Order {
+struct ReloadBody {
     forget_old_names: bool,
 }
 
 /// `POST /api/v1/config/reload`: answers when new requests use the new configuration, and the writes under old names have
 /// settled.
-pub(super) async fn reload(State(admin): State<Admin>, request: Request) -> Result<Response, Problem> {
-    let Order { forget_old_names } = body::read_or_default(request).await?;
-    let (reply, answer) = oneshot::channel();
-    let order = Reload {
+pub(super) async fn reload(
+    State(admin): State<AdminState>,
+    request: Request,
+) -> Result<Response, AdminProblem> {
+    let ReloadBody { forget_old_names } = body::read_or_default(request).await?;
+    let (reply, response) = oneshot::channel();
+    let reload_request = ReloadRequest {
         forget_old_names,
         reply,
     };
     let stopping = || {
-        Problem::new(
+        AdminProblem::new(
             StatusCode::SERVICE_UNAVAILABLE,
             "stopping",
             "the gate is stopping",
         )
     };
-    admin.reloads.send(order).await.map_err(|_| stopping())?;
-    match answer.await {
+    admin.reloads.send(reload_request).await.map_err(|_| stopping())?;
+    match response.await {
         Ok(Ok(reloaded)) => {
             let has_settled = timeout(OLD_WRITES_WAIT_MAX, old_writes_settle(&admin))
                 .await
@@ -79,7 +82,7 @@ pub(super) async fn reload(State(admin): State<Admin>, request: Request) -> Resu
             })
             .await
         }
-        Ok(Err(refused)) => Err(Problem::new(
+        Ok(Err(refused)) => Err(AdminProblem::new(
             StatusCode::UNPROCESSABLE_ENTITY,
             "config-refused",
             refused.0,
@@ -89,15 +92,15 @@ pub(super) async fn reload(State(admin): State<Admin>, request: Request) -> Resu
 }
 
 /// It also waits for those of an earlier reload, so that a repetition gives a true answer.
-async fn old_writes_settle(admin: &Admin) {
+async fn old_writes_settle(admin: &AdminState) {
     while admin.keeper().has_old_writes() {
         sleep(OLD_WRITES_PERIOD).await;
     }
 }
 
-fn unsettled(reloaded: &Reloaded) -> Problem {
+fn unsettled(reloaded: &ReloadReport) -> AdminProblem {
     tracing::warn!("{OLD_WRITES}");
-    Problem::new(StatusCode::CONFLICT, "old-writes", OLD_WRITES).with_reloaded(json!(reloaded))
+    AdminProblem::new(StatusCode::CONFLICT, "old-writes", OLD_WRITES).with_reloaded(json!(reloaded))
 }
 
 pub(crate) const OLD_WRITES_WAIT_MAX: Duration = Duration::from_secs(45);

@@ -2,10 +2,13 @@
 
 use serde_json::{Value, json};
 
-use crate::observe::statement::{READ_ADVICE, Remarks};
+use crate::observe::statement::{EventRemarks, READ_ADVICE};
 
 /// The members for a refusal, or else for a raise. Members without a value are left out.
-pub(super) fn remarked(remarks: &Remarks, is_refusal: bool) -> impl Iterator<Item = (&'static str, Value)> {
+pub(super) fn remark_fields(
+    remarks: &EventRemarks,
+    is_refusal: bool,
+) -> impl Iterator<Item = (&'static str, Value)> {
     let by_read = if is_refusal { "raised_by_read" } else { "by_read" };
     let advice = (is_refusal && remarks.by_read).then_some(READ_ADVICE);
     let members = [

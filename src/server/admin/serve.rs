@@ -21,18 +21,18 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::{Admin, router};
-use crate::base::Buf;
-use crate::net::{Duplex, ServerTls, Stream};
+use super::{AdminState, router};
+use crate::base::ByteBuf;
+use crate::net::{AsyncIoAdapter, NetStream, ServerTls};
 use crate::observe::{NO_LISTENER, paced};
 
 /// Where a request comes from.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Peer(pub(super) SocketAddr);
+pub(super) struct AdminPeer(pub(super) SocketAddr);
 
 /// Tells that the admin address stops. Answers without an end must end then.
 #[derive(Clone, Debug)]
-pub(super) struct Closing(pub(super) watch::Receiver<()>);
+pub(super) struct AdminShutdown(pub(super) watch::Receiver<()>);
 
 /// How long a TLS handshake and the head of a request may take, and how long a connection may be idle.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,15 +44,19 @@ const SEND_BUFFER_BYTES: usize = 64 * 1024;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves the admin address until `stop` is ready. Requests that are under way may still finish.
-pub async fn serve(listener: TcpListener, admin: Admin, stop: impl Future<Output = ()> + Send + 'static) {
-    let tls = admin.tls.clone().map(|tls| Secure {
+pub async fn serve(
+    listener: TcpListener,
+    admin: AdminState,
+    stop: impl Future<Output = ()> + Send + 'static,
+) {
+    let tls = admin.tls.clone().map(|tls| AdminTls {
         tls,
         failures: admin.metrics.tls.handshake_failures(NO_LISTENER),
     });
     let connections_max = admin.connections_max;
     let router = router(admin);
     let mut connections = JoinSet::new();
-    let mut open: Vec<(AbortHandle, Activity)> = Vec::new();
+    let mut open: Vec<(AbortHandle, ConnectionActivity)> = Vec::new();
     let (closing, closed) = watch::channel(());
     tokio::pin!(stop);
     loop {
@@ -66,7 +70,7 @@ pub async fn serve(listener: TcpListener, admin: Admin, stop: impl Future<Output
                     // events.
                     let _best_effort = SockRef::from(&stream).set_send_buffer_size(SEND_BUFFER_BYTES);
                     make_room(&mut open, connections_max);
-                    let activity = Activity::default();
+                    let activity = ConnectionActivity::default();
                     let serving = connection(
                         stream,
                         peer,
@@ -90,7 +94,7 @@ pub async fn serve(listener: TcpListener, admin: Admin, stop: impl Future<Output
 
 /// Makes room for one more connection. At the limit, it closes the one that has been idle for the longest
 /// time. If none is idle, it closes the one whose request has taken the longest time.
-fn make_room(open: &mut Vec<(AbortHandle, Activity)>, connections_max: usize) {
+fn make_room(open: &mut Vec<(AbortHandle, ConnectionActivity)>, connections_max: usize) {
     open.retain(|(task, _)| !task.is_finished());
     if open.len() >= connections_max
         && let Some(at) = (0..open.len()).min_by_key(|at| open[*at].1.state())
@@ -101,21 +105,21 @@ fn make_room(open: &mut Vec<(AbortHandle, Activity)>, connections_max: usize) {
 
 /// Whether a connection is idle.
 #[derive(Clone, Debug)]
-struct Activity(Arc<Mutex<(usize, Instant)>>);
+struct ConnectionActivity(Arc<Mutex<(usize, Instant)>>);
 
-impl Default for Activity {
-    fn default() -> Activity {
-        Activity(Arc::new(Mutex::new((0, Instant::now()))))
+impl Default for ConnectionActivity {
+    fn default() -> ConnectionActivity {
+        ConnectionActivity(Arc::new(Mutex::new((0, Instant::now()))))
     }
 }
 
-impl Activity {
+impl ConnectionActivity {
     /// A request is under way until the result is dropped.
-    fn begin(&self) -> UnderWay {
+    fn begin(&self) -> ActiveRequestGuard {
         let mut state = self.0.lock();
         *state = (state.0 + 1, Instant::now());
         drop(state);
-        UnderWay(self.clone())
+        ActiveRequestGuard(self.clone())
     }
 
     /// Whether a request is under way, and since when the connection is in this state.
@@ -126,9 +130,9 @@ impl Activity {
 }
 
 /// A request that is under way.
-struct UnderWay(Activity);
+struct ActiveRequestGuard(ConnectionActivity);
 
-impl Drop for UnderWay {
+impl Drop for ActiveRequestGuard {
     fn drop(&mut self) {
         let mut state = self.0.0.lock();
         *state = (state.0 - 1, Instant::now());
@@ -137,14 +141,14 @@ impl Drop for UnderWay {
 
 /// TLS, and where its failures are counted.
 #[derive(Clone)]
-struct Secure {
+struct AdminTls {
     tls: Arc<ServerTls>,
     failures: Counter,
 }
 
-impl Secure {
+impl AdminTls {
     /// Shakes hands, in bounded time.
-    async fn open(&self, socket: TcpStream) -> io::Result<Stream> {
+    async fn open(&self, socket: TcpStream) -> io::Result<NetStream> {
         let opened = tokio::time::timeout(HEAD_TIMEOUT, self.tls.accept(socket)).await;
         let opened = opened.unwrap_or_else(|late| Err(late.into()));
         if opened.is_err() {
@@ -157,13 +161,13 @@ impl Secure {
 async fn connection(
     socket: TcpStream,
     peer: SocketAddr,
-    tls: Option<Secure>,
+    tls: Option<AdminTls>,
     router: Router,
-    activity: Activity,
+    activity: ConnectionActivity,
     mut closed: watch::Receiver<()>,
 ) {
     let opened = match &tls {
-        None => Ok(Stream::tcp(socket)),
+        None => Ok(NetStream::tcp(socket)),
         // No request has come yet, so a stop can end the handshake.
         Some(tls) => tokio::select! {
             opened = tls.open(socket) => opened,
@@ -171,21 +175,21 @@ async fn connection(
         },
     };
     let stream = match opened {
-        Ok(stream) => Duplex::new(stream, Buf::default()),
+        Ok(stream) => AsyncIoAdapter::new(stream, ByteBuf::default()),
         Err(error) => {
             tracing::debug!(%peer, %error, "a TLS handshake of the admin address failed");
             return;
         }
     };
-    let router = router.layer(Extension(Peer(peer)));
-    let router = TowerToHyperService::new(router.layer(Extension(Closing(closed.clone()))));
+    let router = router.layer(Extension(AdminPeer(peer)));
+    let router = TowerToHyperService::new(router.layer(Extension(AdminShutdown(closed.clone()))));
     let service = service_fn(move |request| {
         let under_way = activity.begin();
-        let answer = router.call(request);
+        let response = router.call(request);
         async move {
-            let answer: Response = answer.await?;
+            let response: Response = response.await?;
             // The request is under way until the whole answer was sent, or the client is gone.
-            Ok::<_, Infallible>(answer.map(|body| {
+            Ok::<_, Infallible>(response.map(|body| {
                 body.map_frame(move |frame| {
                     let _until_dropped = &under_way;
                     frame

@@ -4,17 +4,17 @@ use axum::Json;
 use axum::extract::State;
 use serde_json::{Value, json};
 
-use super::problem::Problem;
-use super::{Admin, blocking};
+use super::problem::AdminProblem;
+use super::{AdminState, blocking};
 use crate::base::time::rfc3339;
 use crate::observe::instance;
-use crate::observe::recent::traffic::{Assessment, TrafficReport};
+use crate::observe::recent::traffic::{TrafficAssessment, TrafficReport};
 
 /// `GET /api/v1/traffic`.
-pub(super) async fn show(State(admin): State<Admin>) -> Result<Json<Assessment>, Problem> {
+pub(super) async fn show(State(admin): State<AdminState>) -> Result<Json<TrafficAssessment>, AdminProblem> {
     blocking(move || {
         let gates = admin.gates.load_full();
-        Json(Assessment::of(TrafficReport {
+        Json(TrafficAssessment::of(TrafficReport {
             gates: [format!(
                 "{} since {}",
                 instance(),
@@ -28,7 +28,7 @@ pub(super) async fn show(State(admin): State<Admin>) -> Result<Json<Assessment>,
 }
 
 /// `POST /api/v1/traffic/reset`. The observed tokens go too, or one wrong token would make all later ones look stale.
-pub(super) async fn reset(State(admin): State<Admin>) -> Result<Json<Value>, Problem> {
+pub(super) async fn reset(State(admin): State<AdminState>) -> Result<Json<Value>, AdminProblem> {
     blocking(move || {
         admin
             .gates

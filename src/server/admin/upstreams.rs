@@ -8,15 +8,15 @@ use axum::extract::{Request, State};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::problem::Problem;
-use super::{Admin, blocking, body};
+use super::problem::AdminProblem;
+use super::{AdminState, blocking, body};
 use crate::base::Reason;
-use crate::gate::upstream::Finding;
+use crate::gate::upstream::UpstreamStatus;
 use crate::observe::UpstreamChange;
-use crate::observe::events::Text;
+use crate::observe::events::BoundedText;
 
 /// Each listener whose servers are asked, by its name.
-fn findings(admin: &Admin) -> Vec<(String, Finding)> {
+fn statuses(admin: &AdminState) -> Vec<(String, UpstreamStatus)> {
     let gates = admin.gates.load();
     let found = gates
         .iter()
@@ -25,34 +25,34 @@ fn findings(admin: &Admin) -> Vec<(String, Finding)> {
 }
 
 /// The member `listeners` of the status.
-pub(super) fn listed(admin: &Admin) -> Value {
-    let one = |(name, finding): (String, Finding)| {
+pub(super) fn listeners_json(admin: &AdminState) -> Value {
+    let one = |(name, status): (String, UpstreamStatus)| {
         json!({
             "name": name,
-            "state": finding.state.as_str(),
-            "server": finding.server.map(|server| server.to_string()),
-            "trouble": finding.trouble,
+            "state": status.state.as_str(),
+            "server": status.server.map(|server| server.to_string()),
+            "trouble": status.error,
         })
     };
-    findings(admin).into_iter().map(one).collect()
+    statuses(admin).into_iter().map(one).collect()
 }
 
 /// Whether each listener leads to a primary, as far as that is known. `None` if the gate asks no server.
-pub(super) fn have_primaries(admin: &Admin) -> Option<bool> {
-    let all = findings(admin).into_iter();
-    all.map(|(_, finding)| !finding.state.is_failing())
+pub(super) fn have_primaries(admin: &AdminState) -> Option<bool> {
+    let all = statuses(admin).into_iter();
+    all.map(|(_, status)| !status.state.is_failing())
         .reduce(|all, one| all && one)
 }
 
 /// Whether the source of each role has given keys at least once.
-pub(super) fn have_had_keys(admin: &Admin) -> bool {
+pub(super) fn have_had_keys(admin: &AdminState) -> bool {
     let gates = admin.gates.load();
     let mut roles = gates.iter().filter_map(|(listener, _)| listener.role.as_ref());
     roles.all(|role| role.has_had_keys())
 }
 
 /// Names a listener whose role has no valid keys. The cause is left out, because `/readyz` needs no admin token.
-pub(super) fn why_no_keys(admin: &Admin) -> Option<String> {
+pub(super) fn why_no_keys(admin: &AdminState) -> Option<String> {
     admin.gates.load().iter().find_map(|(listener, _)| {
         listener.role.as_ref()?.check(SystemTime::now()).err()?;
         Some(format!(
@@ -62,11 +62,11 @@ pub(super) fn why_no_keys(admin: &Admin) -> Option<String> {
     })
 }
 
-pub(super) fn set_gauges(admin: &Admin) {
-    let all = findings(admin);
+pub(super) fn set_gauges(admin: &AdminState) {
+    let all = statuses(admin);
     let all = all
         .iter()
-        .map(|(name, finding)| (&**name, finding.state, finding.trouble.is_some()));
+        .map(|(name, status)| (&**name, status.state, status.error.is_some()));
     admin.metrics.set_upstreams(all);
     let gates = admin.gates.load();
     let levels = gates
@@ -76,36 +76,37 @@ pub(super) fn set_gauges(admin: &Admin) {
 }
 
 /// The members of an event.
-pub(super) fn members(change: &UpstreamChange) -> Vec<(&'static str, Value)> {
+pub(super) fn event_fields(change: &UpstreamChange) -> Vec<(&'static str, Value)> {
     vec![
         ("listener", json!(change.listener)),
         ("state", json!(change.state.as_str())),
         ("server", json!(change.server)),
         ("before", json!(change.before)),
         ("closed", json!(change.closed)),
-        ("reason", json!(change.trouble.as_ref().map(Text::of))),
+        ("reason", json!(change.error.as_ref().map(BoundedText::of))),
     ]
 }
 
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
-struct Order {
+struct ForgetPrimaryBody {
     listener: String,
 }
 
 /// `POST /api/v1/upstreams/forget-primary`: all gates choose the listener's primary anew, from the servers that answer.
 pub(super) async fn forget_primary(
-    State(admin): State<Admin>,
+    State(admin): State<AdminState>,
     request: Request,
-) -> Result<Json<Value>, Problem> {
-    let Order { listener } = body::read(request).await?;
+) -> Result<Json<Value>, AdminProblem> {
+    let ForgetPrimaryBody { listener } = body::read(request).await?;
     let gates = admin.gates.load_full();
     let gate = gates.iter().find(|(one, _)| *one.name == *listener).cloned();
     let outcome = blocking(move || gate?.1.forget_primary()).await?;
-    let unknown = || Problem::bad(format!("no listener with several servers is named {listener:?}"));
+    let unknown =
+        || AdminProblem::bad_request(format!("no listener with several servers is named {listener:?}"));
     outcome
         .ok_or_else(unknown)?
-        .map_err(|why| Problem::later(Reason::StoreUnavailable, why))?;
+        .map_err(|why| AdminProblem::unavailable(Reason::StoreUnavailable, why))?;
     tracing::warn!(
         listener,
         "an operator has made the gates forget the newest primary"

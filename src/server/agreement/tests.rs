@@ -1,29 +1,29 @@
 //! Which gates may run beside each other.
 
-use super::{Occasion, Proposal};
+use super::{AgreementOccasion, RulesProposal};
 use crate::config;
-use crate::gate::{Config, entry};
+use crate::gate::{GateConfig, entry};
 use crate::protocols::http::Http;
 use crate::protocols::redis::Redis;
-use crate::protocols::sql::Database;
+use crate::protocols::sql::SqlProtocol;
 use crate::protocols::sql::mysql::Mysql;
 use crate::protocols::sql::postgres::Postgres;
 use crate::protocols::tcp::Tcp;
-use crate::server::declaration::{Declaration, LISTS_BYTES_MAX};
+use crate::server::declaration::{GateDeclaration, LISTS_BYTES_MAX};
 use crate::server::succession::inherit;
 
-fn parse(text: &str) -> config::Loaded<Box<dyn crate::gate::Settings>> {
+fn parse(text: &str) -> config::LoadResult<Box<dyn crate::gate::AnySettings>> {
     let protocols = [
         entry::<Http>(),
         entry::<Tcp>(),
         entry::<Redis>(),
-        entry::<Database<Postgres>>(),
-        entry::<Database<Mysql>>(),
+        entry::<SqlProtocol<Postgres>>(),
+        entry::<SqlProtocol<Mysql>>(),
     ];
     config::parse("test.yaml", text, &|_| None, &protocols.each_ref())
 }
 
-fn gate(listeners: &[String]) -> Config {
+fn gate(listeners: &[String]) -> GateConfig {
     let text = format!(
         "version: 1\nstore: {{ kind: memory }}\nlisteners: [{}]",
         listeners.join(", ")
@@ -46,33 +46,33 @@ fn rule(folder: &str, resource: &str) -> String {
     )
 }
 
-fn with_rules(rules: &[String]) -> Config {
+fn with_rules(rules: &[String]) -> GateConfig {
     gate(&[listener("main", 80, 9000, rules)])
 }
 
-fn reloaded(before: &Config, listeners: &[String]) -> Config {
+fn reloaded(before: &GateConfig, listeners: &[String]) -> GateConfig {
     let after = gate(listeners);
     inherit(&after.listeners, &before.listeners);
     after
 }
 
-fn declared(config: &Config) -> Declaration {
-    Declaration::of(config, &config.as_json())
+fn declared(config: &GateConfig) -> GateDeclaration {
+    GateDeclaration::of(config, &config.as_json())
 }
 
-fn objection(config: &Config, text: &str) -> Option<String> {
-    Proposal::new(declared(config), config, Occasion::Start).objection(text)
+fn objection(config: &GateConfig, text: &str) -> Option<String> {
+    RulesProposal::new(declared(config), config, AgreementOccasion::Start).objection(text)
 }
 
 /// Whether the gates can run together. That must not depend on which one asks.
 #[track_caller]
-fn agree(one: &Config, other: &Config) -> bool {
-    let asked = |(new, old): (&Config, &Config)| {
-        Proposal::new(declared(new), new, Occasion::Reload).objection(&declared(old).text())
+fn agree(one: &GateConfig, other: &GateConfig) -> bool {
+    let asked = |(new, old): (&GateConfig, &GateConfig)| {
+        RulesProposal::new(declared(new), new, AgreementOccasion::Reload).objection(&declared(old).text())
     };
-    let answers = [(one, other), (other, one)].map(asked);
-    assert_eq!(answers[0].is_none(), answers[1].is_none(), "{answers:?}");
-    answers[0].is_none()
+    let responses = [(one, other), (other, one)].map(asked);
+    assert_eq!(responses[0].is_none(), responses[1].is_none(), "{responses:?}");
+    responses[0].is_none()
 }
 
 #[test]
@@ -230,10 +230,14 @@ fn rules_that_do_not_fit_into_the_text_can_still_be_reloaded() {
     assert_eq!(objection(&old, &text), None);
     assert!(objection(&new, &text).unwrap().contains("KiB"));
     let both = reloaded(&old, &rules("new"));
-    let proposal = Proposal::new(declared(&both).after(&declared(&old)), &both, Occasion::Reload);
+    let proposal = RulesProposal::new(
+        declared(&both).after(&declared(&old)),
+        &both,
+        AgreementOccasion::Reload,
+    );
     assert_eq!(proposal.objection(&text), None);
     assert_eq!(proposal.objection(&declared(&both).text()), None);
-    let forgetting = Proposal::new(declared(&new), &new, Occasion::ForgetOldNames);
+    let forgetting = RulesProposal::new(declared(&new), &new, AgreementOccasion::ForgetOldNames);
     assert_eq!(forgetting.objection(&declared(&both).text()), None);
 }
 
@@ -311,8 +315,9 @@ listeners:
             let read = parse(&text)
                 .unwrap_or_else(|problems| panic!("{problems}\n{text}"))
                 .0;
-            let rules =
-                |config: &Declaration, digest: &str| serde_json::json!(config.lists[digest])["rules"].clone();
+            let rules = |config: &GateDeclaration, digest: &str| {
+                serde_json::json!(config.lists[digest])["rules"].clone()
+            };
             let again = declared(&read);
             assert_eq!(
                 rules(&again, &again.states[0][0].rules),

@@ -8,28 +8,35 @@ use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::base::pause::Pause;
-use crate::config::{Listener, OwnPassword};
+use crate::base::backoff::Backoff;
+use crate::config::{ListenerConfig, OwnPassword};
 use crate::gate::AnyGate;
-use crate::gate::upstream::OwnLogin;
+use crate::gate::upstream::OwnLoginStatus;
 
 /// The trials for one configuration. They end when this is dropped.
 #[derive(Default)]
-pub(in crate::server) struct OwnLogins {
+pub(in crate::server) struct OwnLoginChecks {
     tasks: JoinSet<()>,
-    first_results: Vec<(Arc<str>, oneshot::Receiver<OwnLogin>)>,
+    first_results: Vec<(Arc<str>, oneshot::Receiver<OwnLoginStatus>)>,
 }
 
-impl OwnLogins {
+impl OwnLoginChecks {
     pub(in crate::server) fn start(
-        gates: impl Iterator<Item = (Arc<Listener>, Arc<dyn AnyGate>)>,
-    ) -> OwnLogins {
-        let (mut logins, mut turns) = (OwnLogins::default(), HashMap::new());
+        gates: impl Iterator<Item = (Arc<ListenerConfig>, Arc<dyn AnyGate>)>,
+    ) -> OwnLoginChecks {
+        let (mut logins, mut backend_locks) = (OwnLoginChecks::default(), HashMap::new());
         for (listener, gate) in gates {
-            let turn = Arc::clone(turns.entry(listener.upstream.to_string()).or_default());
-            let (tell, result) = oneshot::channel();
+            let backend_lock = Arc::clone(backend_locks.entry(listener.upstream.to_string()).or_default());
+            let (sender, result) = oneshot::channel();
             logins.first_results.push((Arc::clone(&listener.name), result));
-            logins.tasks.spawn(Trials { listener, gate, turn }.run(tell));
+            logins.tasks.spawn(
+                LoginCheckTask {
+                    listener,
+                    gate,
+                    backend_lock,
+                }
+                .run(sender),
+            );
         }
         logins
     }
@@ -38,7 +45,7 @@ impl OwnLogins {
     pub(in crate::server) async fn warnings(&mut self) -> Vec<String> {
         let (deadline, mut warnings) = (Instant::now() + RELOAD_WAIT_MAX, Vec::new());
         for (listener, result) in self.first_results.drain(..) {
-            if let Ok(Ok(OwnLogin::Fails(why))) = timeout_at(deadline, result).await {
+            if let Ok(Ok(OwnLoginStatus::Fails(why))) = timeout_at(deadline, result).await {
                 warnings.push(format!("listener {listener}: {why}"));
             }
         }
@@ -47,33 +54,33 @@ impl OwnLogins {
 }
 
 /// Those of one listener.
-struct Trials {
-    listener: Arc<Listener>,
+struct LoginCheckTask {
+    listener: Arc<ListenerConfig>,
     gate: Arc<dyn AnyGate>,
     /// The listeners of one backend take turns, so that they need only one of its connections.
-    turn: Arc<Mutex<()>>,
+    backend_lock: Arc<Mutex<()>>,
 }
 
-impl Trials {
-    async fn run(self, first_result: oneshot::Sender<OwnLogin>) {
-        let (mut first_result, mut known) = (Some(first_result), OwnLogin::Works);
-        let mut retry = Pause::new(TICK, RETRY_PAUSE_MAX);
+impl LoginCheckTask {
+    async fn run(self, first_result: oneshot::Sender<OwnLoginStatus>) {
+        let (mut first_result, mut known) = (Some(first_result), OwnLoginStatus::Works);
+        let mut retry = Backoff::new(TICK, RETRY_PAUSE_MAX);
         let password = || self.listener.own_password.as_ref().map(OwnPassword::current);
         loop {
             let (tried, found) = (password(), self.try_once().await);
             let pause = match found {
-                OwnLogin::Absent => return,
-                OwnLogin::Works => {
+                OwnLoginStatus::Absent => return,
+                OwnLoginStatus::Works => {
                     retry.reset();
                     HEALTHY_PAUSE
                 }
-                OwnLogin::Unknown | OwnLogin::Fails(_) => retry.next(),
+                OwnLoginStatus::Unknown | OwnLoginStatus::Fails(_) => retry.next(),
             };
-            if found != known && found != OwnLogin::Unknown {
+            if found != known && found != OwnLoginStatus::Unknown {
                 self.log(&found);
                 known.clone_from(&found);
             }
-            let _nobody_waits = first_result.take().map(|tell| tell.send(found));
+            let _nobody_waits = first_result.take().map(|sender| sender.send(found));
             let due = Instant::now() + pause;
             while Instant::now() < due && password() == tried {
                 sleep(TICK).await;
@@ -81,14 +88,14 @@ impl Trials {
         }
     }
 
-    async fn try_once(&self) -> OwnLogin {
-        let _turn = self.turn.lock().await;
+    async fn try_once(&self) -> OwnLoginStatus {
+        let _backend_guard = self.backend_lock.lock().await;
         self.gate.try_login().await
     }
 
-    fn log(&self, found: &OwnLogin) {
+    fn log(&self, found: &OwnLoginStatus) {
         let (listener, backend) = (&*self.listener.name, &self.listener.upstream);
-        if let Some(problem) = found.trouble() {
+        if let Some(problem) = found.error() {
             tracing::warn!(listener, %backend, problem, "the gate's own login doesn't work");
         } else {
             tracing::info!(listener, %backend, "the gate's own login works again");

@@ -7,19 +7,23 @@ use std::path::Path;
 
 use ipnet::IpNet;
 
-use super::edit::{Change, Kind, List};
-use super::existing::{Existing, Listener, Owner};
-use super::{Draft, GateTls, Wishes, Yaml};
+use super::edit::{ConfigEdit, EditKind, EditedList};
+use super::existing::{ExistingConfig, ExistingListener, RuleOwner};
+use super::{ConfigDraft, GateTls, InitOptions, Yaml};
 
-impl Draft {
+impl ConfigDraft {
     /// A draft of what is to be added to this file.
-    pub fn beside(existing: Existing, output: &Path, mut wishes: Wishes) -> io::Result<Draft> {
-        let owner = wishes.owner();
+    pub fn adding_to(
+        existing: ExistingConfig,
+        output: &Path,
+        mut options: InitOptions,
+    ) -> io::Result<ConfigDraft> {
+        let owner = options.owner();
         let own = existing
             .of_owner(&owner)
             .next()
-            .filter(|_| owner != Owner::Service);
-        if let (None, Owner::Unnamed, Some([first, ..])) = (own, &owner, existing.locks.as_deref()) {
+            .filter(|_| owner != RuleOwner::Service);
+        if let (None, RuleOwner::Unnamed, Some([first, ..])) = (own, &owner, existing.locks.as_deref()) {
             return Err(io::Error::other(format!(
                 "say with --name whose store this is: {} or another lock of the file, or a new one",
                 first.lock
@@ -27,9 +31,9 @@ impl Draft {
         }
         let is_known_job = own.is_some();
         if let Some(allow) = own.and_then(|own| own.allow.as_ref()) {
-            inherit_hosts(&mut wishes.jobs, &allow.cidr)?;
+            inherit_hosts(&mut options.jobs, &allow.cidr)?;
         }
-        let mut draft = Draft::empty(output, wishes)?;
+        let mut draft = ConfigDraft::empty(output, options)?;
         // The gate's certificate is as good for a new listener.
         let tls = match own {
             Some(own) => own.tls.as_ref(),
@@ -50,14 +54,14 @@ impl Draft {
     }
 
     /// A draft that only changes the listeners of this file.
-    pub fn of_file(existing: Existing, file: &Path) -> io::Result<Draft> {
-        let mut draft = Draft::empty(file, Wishes::default())?;
+    pub fn of_file(existing: ExistingConfig, file: &Path) -> io::Result<ConfigDraft> {
+        let mut draft = ConfigDraft::empty(file, InitOptions::default())?;
         draft.existing = existing;
         Ok(draft)
     }
 
     fn reserve_names(&mut self) {
-        let Existing {
+        let ExistingConfig {
             listeners,
             locks,
             admin,
@@ -68,12 +72,15 @@ impl Draft {
             .map(|one| &one.bind)
             .chain(admin.iter().map(|admin| &admin.bind));
         let ports = binds.filter_map(|bind| bind.rsplit(':').next());
-        let of_rules = listeners.iter().flat_map(Listener::rules).map(|rule| &*rule.name);
+        let of_rules = listeners
+            .iter()
+            .flat_map(ExistingListener::rules)
+            .map(|rule| &*rule.name);
         let of_locks = locks.iter().flatten().map(|lock| &*lock.name);
         // A new resource's name begins with that of its listener.
         let resources = listeners
             .iter()
-            .flat_map(Listener::fenced)
+            .flat_map(ExistingListener::fenced_rules)
             .filter_map(|rule| rule.resource());
         let starts = resources.filter_map(|resource| resource.split('/').next());
         let names = listeners
@@ -86,28 +93,33 @@ impl Draft {
     }
 
     /// Whose tokens the new rules compare.
-    pub fn owner(&self) -> Owner {
-        self.wishes.owner()
+    pub fn owner(&self) -> RuleOwner {
+        self.options.owner()
     }
 
     /// Whether a rule with this owner belongs to the job of this draft. Two services are never the same.
-    pub fn owns(&self, owner: &Owner) -> bool {
-        *owner == self.owner() && *owner != Owner::Service
+    pub fn owns(&self, owner: &RuleOwner) -> bool {
+        *owner == self.owner() && *owner != RuleOwner::Service
     }
 
     /// Whether the job has this listener for itself alone.
-    pub fn has_alone(&self, listener: &Listener) -> bool {
-        listener.fenced().next().is_some() && listener.fenced().all(|rule| self.owns(&rule.owner))
+    pub fn has_alone(&self, listener: &ExistingListener) -> bool {
+        listener.fenced_rules().next().is_some() && listener.fenced_rules().all(|rule| self.owns(&rule.owner))
     }
 
     /// Adds rules to a listener of the file. Returns the `HOST:PORT` at which the jobs reach it.
-    pub fn extend(&mut self, listener: &Listener, rules: Vec<Yaml>, place: Position) -> String {
+    pub fn extend(
+        &mut self,
+        listener: &ExistingListener,
+        rules: Vec<Yaml>,
+        position: RulePosition,
+    ) -> String {
         self.extended.push(listener.name.clone());
-        self.changes.push(Change {
-            list: List::Rules(listener.index),
-            kind: match place {
-                Position::First => Kind::Prepend(rules),
-                Position::Last => Kind::Append(rules),
+        self.changes.push(ConfigEdit {
+            list: EditedList::Rules(listener.index),
+            kind: match position {
+                RulePosition::First => EditKind::Prepend(rules),
+                RulePosition::Last => EditKind::Append(rules),
             },
         });
         let bind = listener.bind.parse::<SocketAddr>().ok();
@@ -121,34 +133,34 @@ impl Draft {
     }
 
     /// Gives a listener of the file the key `upstream.referer_file`. Returns its value.
-    pub fn add_referer_file(&mut self, listener: &Listener) -> io::Result<String> {
+    pub fn add_referer_file(&mut self, listener: &ExistingListener) -> io::Result<String> {
         let path = self.referer_file()?;
-        self.changes.push(Change {
-            list: List::Upstream(listener.index),
-            kind: Kind::AddKey("referer_file", path.clone()),
+        self.changes.push(ConfigEdit {
+            list: EditedList::Upstream(listener.index),
+            kind: EditKind::AddKey("referer_file", path.clone()),
         });
         Ok(path)
     }
 
     /// Removes rules from a listener of the file. This must come before its other changes.
-    pub fn remove_rules(&mut self, listener: &Listener, indexes: &[usize]) {
-        self.changes.extend(indexes.iter().rev().map(|index| Change {
-            list: List::Rules(listener.index),
-            kind: Kind::Remove(*index),
+    pub fn remove_rules(&mut self, listener: &ExistingListener, indexes: &[usize]) {
+        self.changes.extend(indexes.iter().rev().map(|index| ConfigEdit {
+            list: EditedList::Rules(listener.index),
+            kind: EditKind::Remove(*index),
         }));
     }
 
     /// All changes of the file, in the order in which they must be made.
-    pub fn take_changes(&mut self) -> Vec<Change> {
+    pub fn take_changes(&mut self) -> Vec<ConfigEdit> {
         let lists = [
-            (List::Locks, self.locks()),
-            (List::Listeners, self.listeners.clone()),
+            (EditedList::Locks, self.locks()),
+            (EditedList::Listeners, self.listeners.clone()),
         ];
         let new = lists.into_iter().filter(|(_, items)| !items.is_empty());
         let mut changes = std::mem::take(&mut self.changes);
-        changes.extend(new.map(|(list, items)| Change {
+        changes.extend(new.map(|(list, items)| ConfigEdit {
             list,
-            kind: Kind::Append(items),
+            kind: EditKind::Append(items),
         }));
         changes
     }
@@ -156,7 +168,7 @@ impl Draft {
 
 /// Where new rules stand among those of a listener.
 #[derive(Clone, Copy)]
-pub(crate) enum Position {
+pub(crate) enum RulePosition {
     First,
     Last,
 }

@@ -9,13 +9,13 @@ use serde_json::Value;
 use super::Yaml;
 
 /// A change of one list or map.
-pub(crate) struct Change {
-    pub(super) list: List,
-    pub(super) kind: Kind,
+pub(crate) struct ConfigEdit {
+    pub(super) list: EditedList,
+    pub(super) kind: EditKind,
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum List {
+pub(super) enum EditedList {
     /// It is made if the file lacks it.
     Locks,
     Listeners,
@@ -25,7 +25,7 @@ pub(super) enum List {
     Upstream(usize),
 }
 
-pub(super) enum Kind {
+pub(super) enum EditKind {
     Append(Vec<Yaml>),
     Prepend(Vec<Yaml>),
     Remove(usize),
@@ -34,29 +34,29 @@ pub(super) enum Kind {
 }
 
 /// A value of the file, and where it begins and ends. The places count bytes.
-struct Node {
+struct SpannedNode {
     start: usize,
     end: usize,
     text: Option<String>,
     /// The items of a list. A map has each key before its value.
-    children: Vec<Node>,
+    children: Vec<SpannedNode>,
 }
 
-impl Change {
+impl ConfigEdit {
     /// The changed text. `None` if the list is spelled in a way that can't be changed.
-    pub(crate) fn in_text(&self, text: &str) -> Option<String> {
-        let root = Node::read(text)?;
+    pub(crate) fn apply_to_text(&self, text: &str) -> Option<String> {
+        let root = SpannedNode::read(text)?;
         let list = match self.list {
-            List::Locks => root.value("locks"),
-            List::Listeners => root.value("listeners"),
-            List::Rules(index) => root.value("listeners")?.children.get(index)?.value("rules"),
-            List::Upstream(index) => root.value("listeners")?.children.get(index)?.value("upstream"),
+            EditedList::Locks => root.value("locks"),
+            EditedList::Listeners => root.value("listeners"),
+            EditedList::Rules(index) => root.value("listeners")?.children.get(index)?.value("rules"),
+            EditedList::Upstream(index) => root.value("listeners")?.children.get(index)?.value("upstream"),
         };
         let (from, to, new) = match (list, &self.kind) {
-            (Some(map), Kind::AddKey(key, value)) => first_key(text, map, key, value)?,
-            (Some(list), _) if text[list.start..].starts_with('[') => self.in_brackets(list)?,
-            (Some(list), _) => self.in_lines(text, list)?,
-            (None, Kind::Append(locks)) if matches!(self.list, List::Locks) => {
+            (Some(map), EditKind::AddKey(key, value)) => first_key(text, map, key, value)?,
+            (Some(list), _) if text[list.start..].starts_with('[') => self.edit_flow_list(list)?,
+            (Some(list), _) => self.edit_block_list(text, list)?,
+            (None, EditKind::Append(locks)) if matches!(self.list, EditedList::Locks) => {
                 first_locks(text, &root, locks)?
             }
             (None, _) => return None,
@@ -70,68 +70,68 @@ impl Change {
     }
 
     /// The same change of the values that a file has.
-    pub(crate) fn in_values(&self, file: &mut Value) {
+    pub(crate) fn apply_to_values(&self, file: &mut Value) {
         let list = match self.list {
-            List::Locks => &mut file["locks"],
-            List::Listeners => &mut file["listeners"],
-            List::Rules(index) => &mut file["listeners"][index]["rules"],
-            List::Upstream(index) => &mut file["listeners"][index]["upstream"],
+            EditedList::Locks => &mut file["locks"],
+            EditedList::Listeners => &mut file["listeners"],
+            EditedList::Rules(index) => &mut file["listeners"][index]["rules"],
+            EditedList::Upstream(index) => &mut file["listeners"][index]["upstream"],
         };
         let mut items = list.as_array().cloned().unwrap_or_default();
         match &self.kind {
-            Kind::Append(new) => items.extend(new.iter().map(Yaml::as_written)),
-            Kind::Prepend(new) => drop(items.splice(0..0, new.iter().map(Yaml::as_written))),
-            Kind::Remove(index) => drop(items.remove(*index)),
-            Kind::AddKey(key, value) => return list[key] = Yaml::from(&**value).as_written(),
+            EditKind::Append(new) => items.extend(new.iter().map(Yaml::as_written)),
+            EditKind::Prepend(new) => drop(items.splice(0..0, new.iter().map(Yaml::as_written))),
+            EditKind::Remove(index) => drop(items.remove(*index)),
+            EditKind::AddKey(key, value) => return list[key] = Yaml::from(&**value).as_written(),
         }
         *list = items.into();
     }
 
-    fn in_brackets(&self, list: &Node) -> Option<(usize, usize, String)> {
+    fn edit_flow_list(&self, list: &SpannedNode) -> Option<(usize, usize, String)> {
         let inline = |items: &[Yaml]| {
             let texts: Vec<_> = items.iter().map(Yaml::without_comments).collect();
             texts.join(", ")
         };
         Some(match (&self.kind, list.children.last()) {
-            (Kind::Append(new), Some(last)) => (last.end, last.end, format!(", {}", inline(new))),
-            (Kind::Append(new) | Kind::Prepend(new), _) => {
+            (EditKind::Append(new), Some(last)) => (last.end, last.end, format!(", {}", inline(new))),
+            (EditKind::Append(new) | EditKind::Prepend(new), _) => {
                 (list.start + 1, list.start + 1, inline(new) + ", ")
             }
-            (Kind::Remove(index), _) => {
+            (EditKind::Remove(index), _) => {
                 let next = list.children.get(index + 1)?;
                 (list.children[*index].start, next.start, String::new())
             }
-            (Kind::AddKey(..), _) => return None,
+            (EditKind::AddKey(..), _) => return None,
         })
     }
 
-    fn in_lines(&self, text: &str, list: &Node) -> Option<(usize, usize, String)> {
+    fn edit_block_list(&self, text: &str, list: &SpannedNode) -> Option<(usize, usize, String)> {
         let index = match self.kind {
-            Kind::Append(_) => list.children.len().checked_sub(1)?,
-            Kind::Prepend(_) => 0,
-            Kind::Remove(index) => index,
-            Kind::AddKey(..) => return None,
+            EditKind::Append(_) => list.children.len().checked_sub(1)?,
+            EditKind::Prepend(_) => 0,
+            EditKind::Remove(index) => index,
+            EditKind::AddKey(..) => return None,
         };
         let (start, end, indent) = lines_of_item(text, list.children.get(index)?)?;
         let lines = |items: &[Yaml]| indented(&Yaml::List(items.to_vec()), indent);
         Some(match &self.kind {
-            Kind::Append(new) if text[..end].ends_with('\n') => (end, end, lines(new)),
-            Kind::Append(new) => (end, end, format!("\n{}", lines(new))),
-            Kind::Prepend(new) => {
+            EditKind::Append(new) if text[..end].ends_with('\n') => (end, end, lines(new)),
+            EditKind::Append(new) => (end, end, format!("\n{}", lines(new))),
+            EditKind::Prepend(new) => {
                 let start = before_comments(text, start);
                 (start, start, lines(new))
             }
-            Kind::Remove(_) => {
+            EditKind::Remove(_) => {
                 let comments = text[start..end].lines().filter(|line| is_comment(line));
                 (start, end, comments.flat_map(|line| [line, "\n"]).collect())
             }
-            Kind::AddKey(..) => return None,
+            EditKind::AddKey(..) => return None,
         })
     }
 }
 
 /// A new key, before the first one of the map.
-fn first_key(text: &str, map: &Node, key: &str, value: &str) -> Option<(usize, usize, String)> {
+fn first_key(text: &str, map: &SpannedNode, key: &str, value: &str) -> Option<(usize, usize, String)> {
     let at = map.children.first()?.start;
     let after = match text[map.start..].starts_with('{') {
         true => ", ".to_owned(),
@@ -145,7 +145,7 @@ fn first_key(text: &str, map: &Node, key: &str, value: &str) -> Option<(usize, u
 }
 
 /// The key `locks`, before the listeners.
-fn first_locks(text: &str, root: &Node, locks: &[Yaml]) -> Option<(usize, usize, String)> {
+fn first_locks(text: &str, root: &SpannedNode, locks: &[Yaml]) -> Option<(usize, usize, String)> {
     let key = root.entry("listeners")?[0].start;
     let locks = Yaml::List(locks.to_vec());
     if text[root.start..].starts_with('{') {
@@ -161,7 +161,7 @@ fn first_locks(text: &str, root: &Node, locks: &[Yaml]) -> Option<(usize, usize,
 }
 
 /// Where the lines of an item begin and end, and how far its dash is indented.
-fn lines_of_item(text: &str, item: &Node) -> Option<(usize, usize, usize)> {
+fn lines_of_item(text: &str, item: &SpannedNode) -> Option<(usize, usize, usize)> {
     let mut start = line_start(text, item.start);
     while !text[start..].trim_start_matches(' ').starts_with('-') {
         start = line_start(text, start.checked_sub(1)?);
@@ -205,24 +205,24 @@ fn indented(value: &Yaml, indent: usize) -> String {
     lines.map(|line| " ".repeat(indent) + &line + "\n").collect()
 }
 
-impl Node {
+impl SpannedNode {
     /// The first document that has a map.
-    fn read(text: &str) -> Option<Node> {
-        let after_mark = text.strip_prefix('\u{feff}').unwrap_or(text);
-        let mut lines = vec![text.len() - after_mark.len()];
+    fn read(text: &str) -> Option<SpannedNode> {
+        let after_bom = text.strip_prefix('\u{feff}').unwrap_or(text);
+        let mut lines = vec![text.len() - after_bom.len()];
         lines.extend(text.match_indices('\n').map(|(at, _)| at + 1));
-        let place = |marker: Marker| {
+        let offset_of = |marker: Marker| {
             let line = lines.get(marker.line().saturating_sub(1)).copied();
             let line = line.unwrap_or(text.len());
-            let sign = text[line..].char_indices().nth(marker.col());
-            sign.map_or(text.len(), |(at, _)| line + at)
+            let character = text[line..].char_indices().nth(marker.col());
+            character.map_or(text.len(), |(at, _)| line + at)
         };
-        let mut open: Vec<Node> = Vec::new();
-        for event in Parser::new_from_str(after_mark) {
+        let mut open: Vec<SpannedNode> = Vec::new();
+        for event in Parser::new_from_str(after_bom) {
             let (event, span) = event.ok()?;
-            let mut node = Node {
-                start: place(span.start),
-                end: place(span.end),
+            let mut node = SpannedNode {
+                start: offset_of(span.start),
+                end: offset_of(span.end),
                 text: None,
                 children: Vec::new(),
             };
@@ -253,12 +253,12 @@ impl Node {
     }
 
     /// A key of a map, and its value.
-    fn entry(&self, key: &str) -> Option<&[Node]> {
+    fn entry(&self, key: &str) -> Option<&[SpannedNode]> {
         let mut entries = self.children.chunks_exact(2);
         entries.find(|entry| entry[0].text.as_deref() == Some(key))
     }
 
-    fn value(&self, key: &str) -> Option<&Node> {
+    fn value(&self, key: &str) -> Option<&SpannedNode> {
         Some(&self.entry(key)?[1])
     }
 }

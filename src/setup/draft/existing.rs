@@ -11,43 +11,43 @@ use serde_json::Value;
 use tokio::net::lookup_host;
 
 use crate::base::lock_down::LockDown;
-use crate::base::url::{Host, Parts};
-use crate::endpoint::{Endpoint, Protocol, SCHEMES};
+use crate::base::url::{UrlHost, UrlParts};
+use crate::endpoint::{Endpoint, SCHEMES, UrlProtocol};
 
 /// The settings as a gate shows them, with all defaults. For a new file, it is empty.
 #[derive(Default, Deserialize)]
-pub(crate) struct Existing {
+pub(crate) struct ExistingConfig {
     #[serde(default)]
-    pub(super) listeners: Vec<Listener>,
+    pub(super) listeners: Vec<ExistingListener>,
     #[serde(default)]
-    pub(super) locks: Option<Vec<Lock>>,
-    pub(super) admin: Option<Admin>,
+    pub(super) locks: Option<Vec<ExistingLock>>,
+    pub(super) admin: Option<ExistingAdmin>,
     #[serde(default)]
     store: Value,
 }
 
 #[derive(Deserialize)]
-pub(super) struct Admin {
+pub(super) struct ExistingAdmin {
     pub bind: String,
 }
 
 #[derive(Deserialize)]
-pub(super) struct Lock {
+pub(super) struct ExistingLock {
     pub name: String,
     pub lock: String,
     pub resource: String,
 }
 
 #[derive(Clone, Deserialize)]
-pub(crate) struct Listener {
+pub(crate) struct ExistingListener {
     /// Its place in the file's list.
     #[serde(skip)]
     pub(super) index: usize,
     pub name: String,
     pub(super) bind: String,
     pub protocol: String,
-    pub(super) allow: Option<Allow>,
-    pub(super) tls: Option<Tls>,
+    pub(super) allow: Option<ExistingAllow>,
+    pub(super) tls: Option<ExistingTls>,
     pub upstream: Value,
     pub lock_down: Option<LockDown>,
     #[serde(default)]
@@ -57,22 +57,22 @@ pub(crate) struct Listener {
     /// Only HTTP has them.
     #[serde(default)]
     pub safe_methods: Vec<String>,
-    rules: Option<Vec<Rule>>,
+    rules: Option<Vec<ExistingRule>>,
 }
 
 #[derive(Clone, Deserialize)]
-pub(super) struct Allow {
+pub(super) struct ExistingAllow {
     pub cidr: Vec<String>,
 }
 
 #[derive(Clone, Deserialize)]
-pub(super) struct Tls {
+pub(super) struct ExistingTls {
     pub cert_file: PathBuf,
     pub key_file: PathBuf,
 }
 
 #[derive(Clone, Deserialize)]
-pub(crate) struct Rule {
+pub(crate) struct ExistingRule {
     pub name: String,
     #[serde(default, rename = "match")]
     conditions: Value,
@@ -85,12 +85,12 @@ pub(crate) struct Rule {
     fold_case: bool,
     safe_methods: Option<Vec<String>>,
     #[serde(skip)]
-    pub owner: Owner,
+    pub owner: RuleOwner,
 }
 
 /// Whose tokens a rule compares.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(crate) enum Owner {
+pub(crate) enum RuleOwner {
     /// The rule only denies, or passes.
     #[default]
     Nobody,
@@ -101,9 +101,9 @@ pub(crate) enum Owner {
     Service,
 }
 
-impl Existing {
-    pub(crate) fn read(shown: Value) -> io::Result<Existing> {
-        let mut existing: Existing = serde_json::from_value(shown)?;
+impl ExistingConfig {
+    pub(crate) fn read(shown: Value) -> io::Result<ExistingConfig> {
+        let mut existing: ExistingConfig = serde_json::from_value(shown)?;
         let locks = existing.locks.as_deref().unwrap_or_default();
         for (index, listener) in existing.listeners.iter_mut().enumerate() {
             listener.index = index;
@@ -114,7 +114,7 @@ impl Existing {
         Ok(existing)
     }
 
-    pub(crate) fn listeners(&self) -> &[Listener] {
+    pub(crate) fn listeners(&self) -> &[ExistingListener] {
         &self.listeners
     }
 
@@ -122,18 +122,19 @@ impl Existing {
         self.store["kind"] == "etcd"
     }
 
-    pub(super) fn of_owner(&self, owner: &Owner) -> impl Iterator<Item = &Listener> {
-        let has_rule = move |listener: &&Listener| listener.fenced().any(|rule| rule.owner == *owner);
+    pub(super) fn of_owner(&self, owner: &RuleOwner) -> impl Iterator<Item = &ExistingListener> {
+        let has_rule =
+            move |listener: &&ExistingListener| listener.fenced_rules().any(|rule| rule.owner == *owner);
         self.listeners.iter().filter(has_rule)
     }
 
     /// The listeners that may lead to one of these servers. `service` is a name that Sentinels have for them.
-    pub(crate) async fn at(
+    pub(crate) async fn listeners_at(
         &self,
-        protocol: Protocol,
+        protocol: UrlProtocol,
         servers: &[String],
         service: Option<&str>,
-    ) -> Vec<Listener> {
+    ) -> Vec<ExistingListener> {
         let own = resolved(servers).await;
         let mut found = Vec::new();
         for listener in &self.listeners {
@@ -153,14 +154,14 @@ impl Existing {
     }
 }
 
-impl Listener {
-    pub(crate) fn rules(&self) -> &[Rule] {
+impl ExistingListener {
+    pub(crate) fn rules(&self) -> &[ExistingRule] {
         self.rules.as_deref().unwrap_or_default()
     }
 
     /// The rules that compare tokens.
-    pub(crate) fn fenced(&self) -> impl Iterator<Item = &Rule> {
-        self.rules().iter().filter(|rule| rule.owner != Owner::Nobody)
+    pub(crate) fn fenced_rules(&self) -> impl Iterator<Item = &ExistingRule> {
+        self.rules().iter().filter(|rule| rule.owner != RuleOwner::Nobody)
     }
 
     /// The entries of `clients` that may write.
@@ -183,12 +184,12 @@ impl Listener {
 
     /// Each `HOST:PORT` of `upstream.url`, and the name of a service if they are Sentinels.
     fn servers(&self) -> (Vec<String>, Option<&str>) {
-        let Some(url) = self.upstream["url"].as_str().and_then(Parts::split) else {
+        let Some(url) = self.upstream["url"].as_str().and_then(UrlParts::split) else {
             return (Vec::new(), None);
         };
         let scheme = SCHEMES.into_iter().find(|(name, ..)| *name == url.family());
         let usual = scheme.and_then(|(.., port)| port).unwrap_or_default();
-        let hosts = url.hosts.split(',').filter_map(Host::read);
+        let hosts = url.hosts.split(',').filter_map(UrlHost::read);
         let service = url
             .scheme
             .contains("sentinel")
@@ -197,21 +198,21 @@ impl Listener {
     }
 
     /// Why a job can't have data that this rule fences for another one.
-    pub(crate) fn shared(&self, rule: &Rule, what: &str, cure: &str) -> io::Error {
+    pub(crate) fn shared_data_error(&self, rule: &ExistingRule, what: &str, hint: &str) -> io::Error {
         let other = match &rule.owner {
-            Owner::Lock(lock) => format!("the lock {lock}"),
-            Owner::Service => "the locks of a service".into(),
-            Owner::Unnamed | Owner::Nobody => "a lock that the file doesn't name".into(),
+            RuleOwner::Lock(lock) => format!("the lock {lock}"),
+            RuleOwner::Service => "the locks of a service".into(),
+            RuleOwner::Unnamed | RuleOwner::Nobody => "a lock that the file doesn't name".into(),
         };
         io::Error::other(format!(
             "two locks would share {what}: the rule {:?} of the listener {:?} fences it for {other}. Tokens of different locks \
-             can't be compared, so one job would shut the other out, or overwrite its data. {cure}, or let both take one lock",
+             can't be compared, so one job would shut the other out, or overwrite its data. {hint}, or let both take one lock",
             rule.name, self.name
         ))
     }
 
     /// For data that the same job has in the file.
-    pub(crate) fn has_already(&self, rule: &Rule, what: &str) -> io::Error {
+    pub(crate) fn already_fenced_error(&self, rule: &ExistingRule, what: &str) -> io::Error {
         io::Error::other(format!(
             "the rule {:?} of the listener {:?} fences {what} for this lock already; for another job, give its lock's name to --name",
             rule.name, self.name
@@ -219,15 +220,15 @@ impl Listener {
     }
 }
 
-impl Rule {
-    fn owner_among(&self, locks: &[Lock]) -> Owner {
+impl ExistingRule {
+    fn owner_among(&self, locks: &[ExistingLock]) -> RuleOwner {
         match self.resource() {
-            _ if matches!(self.action.as_deref(), Some("deny" | "pass")) => Owner::Nobody,
+            _ if matches!(self.action.as_deref(), Some("deny" | "pass")) => RuleOwner::Nobody,
             Some(resource) => {
                 let entry = locks.iter().find(|entry| entry.resource == resource);
-                entry.map_or(Owner::Unnamed, |entry| Owner::Lock(entry.lock.clone()))
+                entry.map_or(RuleOwner::Unnamed, |entry| RuleOwner::Lock(entry.lock.clone()))
             }
-            None => Owner::Service,
+            None => RuleOwner::Service,
         }
     }
 
@@ -242,7 +243,7 @@ impl Rule {
     }
 
     /// The methods that only read at its path.
-    pub(crate) fn reads<'r>(&'r self, listener: &'r Listener) -> Vec<&'r str> {
+    pub(crate) fn read_methods<'r>(&'r self, listener: &'r ExistingListener) -> Vec<&'r str> {
         let Some(own) = &self.safe_methods else {
             return listener.safe_methods.iter().map(String::as_str).collect();
         };
@@ -253,7 +254,7 @@ impl Rule {
     }
 
     /// Whether a key under `match` may take this value.
-    pub(crate) fn may_take(&self, key: &str, value: &str) -> bool {
+    pub(crate) fn may_match(&self, key: &str, value: &str) -> bool {
         self.condition(key)
             .is_none_or(|pattern| match pattern.split_once('*') {
                 Some((start, _)) => value
@@ -296,7 +297,7 @@ async fn resolved(hosts: &[String]) -> Vec<SocketAddr> {
 
 #[cfg(test)]
 mod tests {
-    use super::Rule;
+    use super::ExistingRule;
 
     #[test]
     fn a_rule_reaches_the_folders_below_and_above_its_path() {
@@ -311,7 +312,7 @@ mod tests {
             ("/lake/{table}/x", "lake/b/y", false),
         ] {
             let rule = serde_json::json!({ "name": "job", "match": { "path": path } });
-            let rule: Rule = serde_json::from_value(rule).unwrap();
+            let rule: ExistingRule = serde_json::from_value(rule).unwrap();
             assert_eq!(rule.may_reach(folder), wanted, "{path} {folder}");
         }
     }

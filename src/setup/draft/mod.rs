@@ -19,27 +19,27 @@ use std::path::{Path, PathBuf};
 
 use ipnet::IpNet;
 
-pub(crate) use self::adding::Position;
-pub(crate) use self::edit::Change;
-use self::existing::{Existing, Owner};
-use self::resources::Resources;
-pub(crate) use self::resources::Target;
-pub(crate) use self::role::Role;
-use self::steps::Steps;
-pub(crate) use self::steps::{LockStep, Proxy, Start, run_line, shell};
+pub(crate) use self::adding::RulePosition;
+pub(crate) use self::edit::ConfigEdit;
+use self::existing::{ExistingConfig, RuleOwner};
+use self::resources::DraftResources;
+pub(crate) use self::resources::RuleTarget;
+pub(crate) use self::role::RoleArgs;
+use self::steps::NextSteps;
+pub(crate) use self::steps::{LockSuggestion, ProxySetup, StartAction, run_line, shell_quote};
 use self::tls::GateTls;
 pub(crate) use self::unit::{UNIT_FILE, UNIT_LOG, UNIT_MARKS, UNIT_VARIABLES};
 pub(crate) use self::yaml::{Yaml, yaml};
-use super::guard::{Pattern, TableName};
+use super::guard::{RowPattern, TableName};
 use crate::base::lock_down::LockDown;
 use crate::endpoint::Endpoint;
 
-pub(crate) struct Draft {
+pub(crate) struct ConfigDraft {
     /// The whole path of the configuration.
     file: String,
     /// The configuration's path without its extension. The names of the other files begin with it.
     stem: String,
-    pub wishes: Wishes,
+    pub options: InitOptions,
     /// The `store.id` of a new file.
     pub marks_id: Option<String>,
     /// The `env_file` of the job's file.
@@ -47,7 +47,7 @@ pub(crate) struct Draft {
     /// The address at which the jobs reach the gate.
     pub ip: IpAddr,
     pub tls: Option<GateTls>,
-    pub existing: Existing,
+    pub existing: ExistingConfig,
     /// The existing file has other stores of this job.
     pub is_known_job: bool,
     /// A new listener has the role of the wishes.
@@ -59,17 +59,17 @@ pub(crate) struct Draft {
     /// Those of the new listeners.
     new_names: Vec<String>,
     /// Those of the existing listeners.
-    changes: Vec<Change>,
+    changes: Vec<ConfigEdit>,
     /// The names of those that get more rules.
     extended: Vec<String>,
     /// The file with the secret of the lock-down, if this draft has made it.
     new_referer_file: Option<String>,
-    pub resources: Resources,
+    pub resources: DraftResources,
     /// Each file with its secret.
     pub secrets: Vec<(String, String)>,
     /// What is to be tried before the file is written.
-    pub ways: Vec<TrialRead>,
-    pub steps: Steps,
+    pub trial_reads: Vec<TrialRead>,
+    pub steps: NextSteps,
 }
 
 /// A read of one place, by the way that the job is to take.
@@ -86,54 +86,54 @@ pub(crate) struct TrialRead {
 
 /// The options of `init`.
 #[derive(Default)]
-pub(crate) struct Wishes {
+pub(crate) struct InitOptions {
     pub lock_name: Option<String>,
     pub jobs: Vec<IpNet>,
     /// The files with the gate's certificate and its key.
     pub tls: Option<(PathBuf, PathBuf)>,
     /// If there are any, the draft is for a service whose transactions send their own tokens.
-    pub guards: Vec<(TableName, Pattern)>,
+    pub guards: Vec<(TableName, RowPattern)>,
     /// `None` leaves the choice to what each store shows.
     pub lock_down: Option<LockDown>,
-    pub role: Role,
+    pub role: RoleArgs,
     /// The gate runs in the systemd unit.
     pub is_for_unit: bool,
 }
 
-impl Wishes {
-    fn owner(&self) -> Owner {
+impl InitOptions {
+    fn owner(&self) -> RuleOwner {
         match &self.lock_name {
-            _ if !self.guards.is_empty() => Owner::Service,
-            Some(lock) => Owner::Lock(lock.clone()),
-            None => Owner::Unnamed,
+            _ if !self.guards.is_empty() => RuleOwner::Service,
+            Some(lock) => RuleOwner::Lock(lock.clone()),
+            None => RuleOwner::Unnamed,
         }
     }
 }
 
-impl Draft {
+impl ConfigDraft {
     /// A draft of a new file.
-    pub fn new(output: &Path, wishes: Wishes) -> io::Result<Draft> {
-        let mut draft = Draft::empty(output, wishes)?;
+    pub fn new(output: &Path, options: InitOptions) -> io::Result<ConfigDraft> {
+        let mut draft = ConfigDraft::empty(output, options)?;
         draft.admin = draft.admin()?;
         Ok(draft)
     }
 
-    fn empty(output: &Path, mut wishes: Wishes) -> io::Result<Draft> {
-        let ip = address_for(&mut wishes.jobs)?;
-        let tls = wishes
+    fn empty(output: &Path, mut options: InitOptions) -> io::Result<ConfigDraft> {
+        let ip = address_for(&mut options.jobs)?;
+        let tls = options
             .tls
             .as_ref()
             .map(|(cert, key)| GateTls::read(cert, key, ip));
         let wrong = |error| io::Error::new(io::ErrorKind::InvalidInput, format!("--tls-cert: {error}"));
-        Ok(Draft {
-            file: whole_path(output)?,
-            stem: whole_path(&output.with_extension(""))?,
-            wishes,
+        Ok(ConfigDraft {
+            file: absolute_path(output)?,
+            stem: absolute_path(&output.with_extension(""))?,
+            options,
             marks_id: None,
             env_file: None,
             ip,
             tls: tls.transpose().map_err(wrong)?,
-            existing: Existing::default(),
+            existing: ExistingConfig::default(),
             is_known_job: false,
             uses_role: false,
             taken: HashSet::new(),
@@ -143,24 +143,24 @@ impl Draft {
             changes: Vec::new(),
             extended: Vec::new(),
             new_referer_file: None,
-            resources: Resources::default(),
+            resources: DraftResources::default(),
             secrets: Vec::new(),
-            ways: Vec::new(),
-            steps: Steps::default(),
+            trial_reads: Vec::new(),
+            steps: NextSteps::default(),
         })
     }
 
     /// Whether a store is closed by its network. `is_hosted`: it shows that its users can't change its accounts or files.
     pub fn locks_down_network(&self, is_hosted: bool) -> bool {
-        self.wishes
+        self.options
             .lock_down
-            .map_or(is_hosted, |wish| wish == LockDown::Network)
+            .map_or(is_hosted, |choice| choice == LockDown::Network)
     }
 
     /// The key `lock_down` of a listener. A later run must choose the same, even if it can't ask the store.
     pub fn lock_down_key(&self, is_by_network: bool) -> Yaml {
-        let by_wish = self.wishes.lock_down.map(|_| "account");
-        yaml! { lock_down: is_by_network.then_some("network").or(by_wish) }
+        let chosen = self.options.lock_down.map(|_| "account");
+        yaml! { lock_down: is_by_network.then_some("network").or(chosen) }
     }
 
     /// All listeners of a file have one secret for their lock-downs. The names of the file's policies come from it.
@@ -169,7 +169,7 @@ impl Draft {
         if let Some(path) = known.or(self.new_referer_file.as_deref()) {
             return Ok(path.to_owned());
         }
-        let path = self.secret("referer", &random_secret()?)?;
+        let path = self.add_secret("referer", &random_secret()?)?;
         Ok(self.new_referer_file.insert(path).clone())
     }
 
@@ -183,14 +183,14 @@ impl Draft {
         let bind = self.free_address(Ipv4Addr::LOCALHOST.into(), ADMIN_PORT);
         Ok(yaml! {
             bind: (bind.port() != ADMIN_PORT).then(|| bind.to_string()),
-            token_file: self.secret("admin-token", &random_secret()?)?,
+            token_file: self.add_secret("admin-token", &random_secret()?)?,
             open_reads: "true",
         })
     }
 
     /// Whether the store will take other hosts for this one.
-    pub fn lends_address(&self) -> bool {
-        self.wishes
+    pub fn serves_other_hosts(&self) -> bool {
+        self.options
             .jobs
             .iter()
             .any(|jobs| *jobs != self.ip.into() && !jobs.addr().is_loopback())
@@ -198,7 +198,7 @@ impl Draft {
 
     /// Who can connect to the listeners, in words.
     pub fn hosts(&self) -> &'static str {
-        if self.lends_address() {
+        if self.serves_other_hosts() {
             "the hosts of --jobs"
         } else {
             "this host"
@@ -207,16 +207,16 @@ impl Draft {
 
     /// Adds a lock-down that knows the gate by its address.
     pub fn lock_down_by_address(&mut self, step: String) {
-        if self.wishes.jobs.contains(&self.ip.into()) {
-            self.steps.risk(
+        if self.options.jobs.contains(&self.ip.into()) {
+            self.steps.add_risk(
                 "A lock-down by address can't stop a job on the gate's own host. Give the gate another host, and name the job's with --jobs.",
             );
         }
-        self.steps.lock_down(step);
+        self.steps.add_lock_down(step);
     }
 
     /// This name, with a number if it is given out already.
-    pub fn unique(&mut self, name: &str) -> String {
+    pub fn unique_name(&mut self, name: &str) -> String {
         let numbered = (2..).map(|number| format!("{name}_{number}"));
         let mut names = [name.to_owned()].into_iter().chain(numbered);
         names
@@ -226,12 +226,12 @@ impl Draft {
 
     /// Adds a listener with these further keys, at the first free port from this one on. Returns the `HOST:PORT` at
     /// which the jobs reach it.
-    pub fn listener(&mut self, name: &str, port: u16, keys: Yaml) -> String {
+    pub fn add_listener(&mut self, name: &str, port: u16, keys: Yaml) -> String {
         let bind = self.free_address(self.ip, port);
         let start = yaml! {
             name: name,
             bind: bind.to_string(),
-            allow: yaml! { cidr: self.wishes.jobs.iter().map(IpNet::to_string).collect::<Vec<_>>() },
+            allow: yaml! { cidr: self.options.jobs.iter().map(IpNet::to_string).collect::<Vec<_>>() },
             tls: self.tls.as_ref().map(|tls| tls.keys.clone()),
         };
         self.listeners.push(start.and(keys));
@@ -256,8 +256,8 @@ impl Draft {
     }
 
     /// Adds a `--via` that replaces this URL of the job. Returns its URL.
-    pub fn via(&mut self, variable: &str, url: &Endpoint, listener: &str, user: &str) -> String {
-        let variable = self.unique(variable);
+    pub fn add_via(&mut self, variable: &str, url: &Endpoint, listener: &str, user: &str) -> String {
+        let variable = self.unique_name(variable);
         let url = self.url_at(listener, url, user);
         self.steps.vias.push(format!("{variable}={url}"));
         url
@@ -269,16 +269,16 @@ impl Draft {
     }
 
     /// Adds a file beside the configuration, and returns its path. Those of an earlier run stay as they are.
-    pub fn secret(&mut self, name: &str, secret: &str) -> io::Result<String> {
+    pub fn add_secret(&mut self, name: &str, secret: &str) -> io::Result<String> {
         if secret.trim_ascii() != secret {
             return Err(io::Error::other(
                 "the gate's files can't hold a password with a space at one end; change it",
             ));
         }
         let wanted = format!("{}.{name}", self.stem);
-        let mut path = self.unique(&wanted);
+        let mut path = self.unique_name(&wanted);
         while Path::new(&path).symlink_metadata().is_ok() {
-            path = self.unique(&wanted);
+            path = self.unique_name(&wanted);
         }
         self.secrets.push((path.clone(), secret.to_owned()));
         Ok(path)
@@ -295,14 +295,14 @@ impl Draft {
         let names = (1..).map(|number| format!("store-{number}"));
         let names = names.filter(|name| !self.taken.contains(name));
         let guard = |(resource, name): (&str, String)| {
-            Some(yaml! { name: name, lock: self.wishes.lock_name.as_deref()?, resource: resource })
+            Some(yaml! { name: name, lock: self.options.lock_name.as_deref()?, resource: resource })
         };
         self.resources.names().zip(names).filter_map(guard).collect()
     }
 
     /// The `store.path` of a new file.
     pub fn marks_folder(&self) -> String {
-        match self.wishes.is_for_unit {
+        match self.options.is_for_unit {
             true => UNIT_MARKS.into(),
             false => format!("{}.marks", self.stem),
         }
@@ -314,7 +314,7 @@ impl Draft {
         let whole = yaml! {
             version: "2",
             store: store.commented("the highest tokens: never delete or restore it"),
-            log: self.wishes.is_for_unit.then(|| yaml! { file: UNIT_LOG }),
+            log: self.options.is_for_unit.then(|| yaml! { file: UNIT_LOG }),
             admin: self.admin.clone(),
             locks: self.locks(),
             listeners: self.listeners.clone(),
@@ -330,7 +330,7 @@ fn address_for(jobs: &mut Vec<IpNet>) -> io::Result<IpAddr> {
         .min_by_key(|jobs| (jobs.addr().is_loopback(), jobs.addr().is_ipv6()));
     let ip = first
         .and_then(|jobs| jobs.hosts().next())
-        .map(source_for)
+        .map(source_address_for)
         .transpose();
     let ip =
         ip.map_err(|error| io::Error::other(format!("--jobs can't be reached from this host: {error}")))?;
@@ -350,7 +350,7 @@ fn random_secret() -> io::Result<String> {
     Ok(crate::base::hex(&bytes))
 }
 
-pub(crate) fn whole_path(path: &Path) -> io::Result<String> {
+pub(crate) fn absolute_path(path: &Path) -> io::Result<String> {
     let whole = std::path::absolute(path)?.into_os_string().into_string();
     whole.map_err(|path| {
         io::Error::other(format!(
@@ -361,7 +361,7 @@ pub(crate) fn whole_path(path: &Path) -> io::Result<String> {
 }
 
 /// This host's address on the way to another. Nothing is sent.
-pub(crate) fn source_for(other: IpAddr) -> io::Result<IpAddr> {
+pub(crate) fn source_address_for(other: IpAddr) -> io::Result<IpAddr> {
     let any: IpAddr = if other.is_ipv4() {
         Ipv4Addr::UNSPECIFIED.into()
     } else {

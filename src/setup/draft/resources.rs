@@ -6,20 +6,20 @@
 
 use std::collections::BTreeSet;
 
-use super::Draft;
-use super::existing::{Listener, Owner, Rule};
-use crate::endpoint::{Endpoint, Protocol};
+use super::ConfigDraft;
+use super::existing::{ExistingListener, ExistingRule, RuleOwner};
+use crate::endpoint::{Endpoint, UrlProtocol};
 
 /// The resources that a draft adds to the file.
 #[derive(Default)]
-pub(crate) struct Resources {
-    new: Vec<Resource>,
+pub(crate) struct DraftResources {
+    new: Vec<NewResource>,
     /// The URLs have several HTTP addresses. A folder at one of them may be any folder at another.
     pub has_several_sites: bool,
 }
 
 /// What a new rule fences.
-pub(crate) struct Target<'t> {
+pub(crate) struct RuleTarget<'t> {
     pub url: &'t Endpoint,
     /// Servers with different ids have different data. The file doesn't keep these ids.
     pub server_id: Option<&'t str>,
@@ -27,24 +27,24 @@ pub(crate) struct Target<'t> {
     /// No other path at this address leads to its data, and no other URL of this run.
     pub is_separate: bool,
     /// The file's listeners at its server.
-    pub neighbours: &'t [Listener],
+    pub existing_listeners: &'t [ExistingListener],
 }
 
-struct Resource {
+struct NewResource {
     name: String,
-    kind: Kind,
+    kind: StoreFamily,
     server_id: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
-struct Kind {
-    protocol: Protocol,
+struct StoreFamily {
+    protocol: UrlProtocol,
     is_s3: bool,
 }
 
-impl Draft {
+impl ConfigDraft {
     /// One of the job's resources that may have the target's data, or else a new one with this name.
-    pub fn resource(&mut self, name: String, target: &Target<'_>) -> String {
+    pub fn choose_resource(&mut self, name: String, target: &RuleTarget<'_>) -> String {
         let known = self.resource_in_file(target);
         let known = known.or_else(|| self.resources.related(target).next().map(str::to_owned));
         let resource = known.unwrap_or_else(|| self.resources.add(name, target));
@@ -53,11 +53,11 @@ impl Draft {
     }
 
     /// Of several, it takes the one that most likely has the same data.
-    fn resource_in_file(&self, target: &Target<'_>) -> Option<String> {
-        let folder = target.url.login().place;
+    fn resource_in_file(&self, target: &RuleTarget<'_>) -> Option<String> {
+        let folder = target.url.login().path;
         let usable = self.related_rules(target).filter(|(listener, rule)| {
             // A rule for another server may have another lock, unless the file names it.
-            let has_lock = rule.owner != Owner::Unnamed || target.is_behind(listener);
+            let has_lock = rule.owner != RuleOwner::Unnamed || target.is_behind(listener);
             let is_fixed = rule.resource().is_some_and(|name| !name.contains('{'));
             self.owns(&rule.owner) && has_lock && is_fixed
         });
@@ -68,7 +68,7 @@ impl Draft {
     }
 
     /// Resources that exist are never joined: they may have marks, or different locks.
-    fn warn_of_others(&mut self, resource: &str, target: &Target<'_>) {
+    fn warn_of_others(&mut self, resource: &str, target: &RuleTarget<'_>) {
         let others: BTreeSet<&str> = self
             .related_rules(target)
             .filter(|(listener, rule)| self.owns(&rule.owner) || target.is_behind(listener))
@@ -77,7 +77,7 @@ impl Draft {
             .filter(|other| *other != resource)
             .collect();
         if !others.is_empty() {
-            self.steps.risk(format!(
+            self.steps.add_risk(format!(
                 "{}: if the resources {resource} and {} can reach the same data, a late write can land. Then give them one lock \
                  and one resource.",
                 target.url.address(),
@@ -87,23 +87,26 @@ impl Draft {
     }
 
     /// The file's rules for this kind of store, except those that are known to have other data.
-    fn related_rules(&self, target: &Target<'_>) -> impl Iterator<Item = (&Listener, &Rule)> {
+    fn related_rules(
+        &self,
+        target: &RuleTarget<'_>,
+    ) -> impl Iterator<Item = (&ExistingListener, &ExistingRule)> {
         let listeners = self.existing.listeners.iter();
         listeners
             .filter(|listener| target.kind().is_of(listener))
-            .flat_map(|listener| listener.fenced().map(move |rule| (listener, rule)))
+            .flat_map(|listener| listener.fenced_rules().map(move |rule| (listener, rule)))
             .filter(|(listener, rule)| !target.is_separate_from(listener, rule))
     }
 }
 
-impl Resources {
+impl DraftResources {
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         self.new.iter().map(|resource| &*resource.name)
     }
 
     /// The names of those that may have the target's data.
-    fn related(&self, target: &Target<'_>) -> impl Iterator<Item = &str> {
-        let is_related = |resource: &&Resource| {
+    fn related(&self, target: &RuleTarget<'_>) -> impl Iterator<Item = &str> {
+        let is_related = |resource: &&NewResource| {
             let ids = resource.server_id.as_deref().zip(target.server_id);
             resource.kind == target.kind()
                 && !target.is_separate
@@ -112,8 +115,8 @@ impl Resources {
         self.new.iter().filter(is_related).map(|resource| &*resource.name)
     }
 
-    fn add(&mut self, name: String, target: &Target<'_>) -> String {
-        self.new.push(Resource {
+    fn add(&mut self, name: String, target: &RuleTarget<'_>) -> String {
+        self.new.push(NewResource {
             name: name.clone(),
             kind: target.kind(),
             server_id: target.server_id.map(str::to_owned),
@@ -122,38 +125,40 @@ impl Resources {
     }
 }
 
-impl<'t> Target<'t> {
+impl<'t> RuleTarget<'t> {
     /// A whole server, at which the file has nothing for this job.
-    pub fn server(url: &'t Endpoint, server_id: Option<&'t str>) -> Target<'t> {
-        Target {
+    pub fn server(url: &'t Endpoint, server_id: Option<&'t str>) -> RuleTarget<'t> {
+        RuleTarget {
             url,
             server_id,
             is_s3: false,
             is_separate: false,
-            neighbours: &[],
+            existing_listeners: &[],
         }
     }
 
-    fn kind(&self) -> Kind {
-        Kind {
+    fn kind(&self) -> StoreFamily {
+        StoreFamily {
             protocol: self.url.protocol,
             is_s3: self.is_s3,
         }
     }
 
-    fn is_behind(&self, listener: &Listener) -> bool {
-        self.neighbours.iter().any(|one| one.index == listener.index)
+    fn is_behind(&self, listener: &ExistingListener) -> bool {
+        self.existing_listeners
+            .iter()
+            .any(|one| one.index == listener.index)
     }
 
-    fn is_separate_from(&self, listener: &Listener, rule: &Rule) -> bool {
+    fn is_separate_from(&self, listener: &ExistingListener, rule: &ExistingRule) -> bool {
         self.is_separate
             && listener.has_url_of(self.url)
-            && !rule.may_reach_in_any_case(&self.url.login().place)
+            && !rule.may_reach_in_any_case(&self.url.login().path)
     }
 }
 
-impl Kind {
-    fn is_of(self, listener: &Listener) -> bool {
+impl StoreFamily {
+    fn is_of(self, listener: &ExistingListener) -> bool {
         listener.protocol == self.protocol.name() && listener.s3.is_object() == self.is_s3
     }
 }

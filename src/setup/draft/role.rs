@@ -3,13 +3,13 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::whole_path;
-use crate::clients::aws::{Keys, Source, StsUrl, WebIdentity, split_words};
+use super::absolute_path;
+use crate::clients::aws::{RoleSource, S3Keys, StsUrl, WebIdentity, split_words};
 use crate::endpoint::variable_os;
 
 /// Where the gate gets its own keys for S3.
 #[derive(clap::Args, Clone, Default)]
-pub(crate) struct Role {
+pub(crate) struct RoleArgs {
     /// The gate uses this role for S3, by web identity.
     #[arg(long = "role", value_name = "ARN", requires_all = ["role_token", "sts"])]
     arn: Option<String>,
@@ -21,34 +21,34 @@ pub(crate) struct Role {
     sts: Option<StsUrl>,
     /// The gate gets its keys for S3 from this command, as the AWS tools do. No shell runs it.
     #[arg(long, value_name = "COMMAND", conflicts_with = "arn", value_parser = command)]
-    credential_process: Option<Source>,
+    credential_process: Option<RoleSource>,
 }
 
-impl Role {
-    pub(crate) fn source(&self) -> Option<Source> {
+impl RoleArgs {
+    pub(crate) fn source(&self) -> Option<RoleSource> {
         self.credential_process.clone().or_else(|| self.web_identity())
     }
 
     /// The program of `--credential-process`, and its arguments.
     pub(crate) fn command(&self) -> Option<&[String]> {
         match self.credential_process.as_ref()? {
-            Source::Process(words) => Some(words),
-            Source::WebIdentity(_) => None,
+            RoleSource::Process(words) => Some(words),
+            RoleSource::WebIdentity(_) => None,
         }
     }
 
     /// Asks for keys once. Here a command can show its messages, which the gate drops.
-    pub(crate) async fn check(&self) -> io::Result<()> {
+    pub(crate) async fn try_fetch_keys(&self) -> io::Result<()> {
         match self.source() {
-            Some(source) => Ok(Keys::fetch(source, None).await.map(drop)?),
+            Some(source) => Ok(S3Keys::fetch(source, None).await.map(drop)?),
             None => Ok(()),
         }
     }
 
-    fn web_identity(&self) -> Option<Source> {
+    fn web_identity(&self) -> Option<RoleSource> {
         let sts_url = self.sts.clone()?;
         let authority = variable_os("AWS_CA_BUNDLE").or_else(|| variable_os("SSL_CERT_FILE"));
-        Some(Source::WebIdentity(WebIdentity {
+        Some(RoleSource::WebIdentity(WebIdentity {
             role_arn: self.arn.clone()?,
             token_file: self.role_token.clone()?,
             ca_file: authority.filter(|_| sts_url.has_tls()).map(Into::into),
@@ -60,10 +60,10 @@ impl Role {
 }
 
 /// A program in a folder gets its whole path, because the gate may start in another one.
-fn command(text: &str) -> Result<Source, &'static str> {
+fn command(text: &str) -> Result<RoleSource, &'static str> {
     let mut words = split_words(text).ok_or("it is empty, or has a quote or a backslash without an end")?;
     if words[0].contains('/') {
-        words[0] = whole_path(Path::new(&words[0])).map_err(|_| "give its whole path")?;
+        words[0] = absolute_path(Path::new(&words[0])).map_err(|_| "give its whole path")?;
     }
-    Ok(Source::Process(words))
+    Ok(RoleSource::Process(words))
 }

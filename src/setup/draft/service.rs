@@ -1,13 +1,13 @@
 //! What `--guard` changes in a draft: the service takes its own locks, and each transaction names its resource.
 
 use super::steps::options;
-use super::{Draft, Yaml, shell, yaml};
+use super::{ConfigDraft, Yaml, shell_quote, yaml};
 
-impl Draft {
+impl ConfigDraft {
     /// The keys of a database's rule that say what it fences. The gate's names in `source` begin with `prefix`.
     pub fn database_fence(&self, resource: &str, source: &'static str, prefix: &str) -> Yaml {
         let from_client = |word| yaml! {}.with(source, format!("{prefix}{word}"));
-        if self.wishes.guards.is_empty() {
+        if self.options.guards.is_empty() {
             return yaml! { resource: resource, token: from_client("token") };
         }
         yaml! {
@@ -23,14 +23,14 @@ impl Draft {
     pub fn install_guards(&mut self, product: &str, listener: &str, client: impl Fn(&str, &str) -> String) {
         let (host, port) = listener.rsplit_once(':').expect("a listener has a port");
         let client = client(host.trim_matches(['[', ']']), port);
-        for (table, pattern) in &self.wishes.guards {
+        for (table, pattern) in &self.options.guards {
             let words = [table.to_string(), pattern.to_string()];
             let end_of_options = if words.iter().any(|word| word.starts_with('-')) {
                 " --"
             } else {
                 ""
             };
-            let words = words.map(|word| shell(&word)).join(" ");
+            let words = words.map(|word| shell_quote(&word)).join(" ");
             self.steps.guards.push(format!(
                 "    fencegate guard {product}{end_of_options} {words} | {client}"
             ));
@@ -40,12 +40,12 @@ impl Draft {
     /// The guards come after the lock-down, because that renames the account under which MySQL runs a trigger.
     pub(super) fn steps_of_service(&self) -> String {
         let steps = &self.steps;
-        let guards = self.wishes.guards.iter().map(|(table, pattern)| {
+        let guards = self.options.guards.iter().map(|(table, pattern)| {
             let value = format!("{table}={pattern}");
             format!(
                 " --guard{}{}",
                 if value.starts_with('-') { '=' } else { ' ' },
-                shell(&value)
+                shell_quote(&value)
             )
         });
         format!(
@@ -56,7 +56,7 @@ impl Draft {
              a host of the service:\n{}\n\
              \n5. Verify, on a host of the service, with its passwords, and with its lock service in LOCK_URL:\n    \
              fencegate verify --strict --lock \"$LOCK_URL\" --name fencegate-verify{}{}{}",
-            shell(&steps.vias.concat()),
+            shell_quote(&steps.vias.concat()),
             self.lock_down_step(),
             steps.guards.join(" &&\n"),
             options("--via", &steps.vias),

@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
-use super::Draft;
+use super::ConfigDraft;
 
 /// The stores' parts of the text.
 #[derive(Default)]
-pub(crate) struct Steps {
+pub(crate) struct NextSteps {
     /// What each store is.
     pub found: Vec<String>,
     /// What the job loses, or must know.
@@ -17,13 +17,13 @@ pub(crate) struct Steps {
     /// Each is `NAME=URL`.
     pub vias: Vec<String>,
     /// The job must sign for the store's own name, so it takes the local port as its proxy.
-    pub proxy: Option<Proxy>,
+    pub proxy: Option<ProxySetup>,
     /// For `verify`.
     pub stores: Vec<String>,
     pub(super) lock_down: Vec<String>,
     /// The commands that install the guards.
     pub(super) guards: Vec<String>,
-    pub lock: Option<LockStep>,
+    pub lock: Option<LockSuggestion>,
     /// The lock-down closes a whole server.
     pub closes_server: bool,
     /// `verify` needs `--anonymous`.
@@ -34,7 +34,7 @@ pub(crate) struct Steps {
     pub has_tls: bool,
 }
 
-pub(crate) struct Proxy {
+pub(crate) struct ProxySetup {
     /// Each is `NAME=VALUE`.
     pub variables: Vec<String>,
     /// `HOST:PORT`, as the job names the store.
@@ -43,7 +43,7 @@ pub(crate) struct Proxy {
 }
 
 /// What makes the gate use the file.
-pub(crate) enum Start {
+pub(crate) enum StartAction {
     Serve,
     Reload,
     /// The running gate has other values for these keys, and no reload can change them.
@@ -53,21 +53,21 @@ pub(crate) enum Start {
 }
 
 /// A place for the lock beside a store.
-pub(crate) struct LockStep {
+pub(crate) struct LockSuggestion {
     pub url: String,
     pub preparation: String,
 }
 
-impl Steps {
-    pub fn note(&mut self, note: impl Into<String>) {
+impl NextSteps {
+    pub fn add_note(&mut self, note: impl Into<String>) {
         add_once(&mut self.notes, note.into());
     }
 
-    pub fn risk(&mut self, risk: impl Into<String>) {
+    pub fn add_risk(&mut self, risk: impl Into<String>) {
         add_once(&mut self.risks, risk.into());
     }
 
-    pub fn lock_down(&mut self, step: String) {
+    pub fn add_lock_down(&mut self, step: String) {
         add_once(&mut self.lock_down, step);
     }
 }
@@ -78,28 +78,31 @@ fn add_once(lines: &mut Vec<String>, line: String) {
     }
 }
 
-impl Draft {
+impl ConfigDraft {
     /// The gate checks the job's login for a store.
-    pub fn note_login(&mut self) {
+    pub fn add_login_risk(&mut self) {
         self.steps
-            .risk("A login that you revoke at a store can raise marks until you remove it at the gate.");
+            .add_risk("A login that you revoke at a store can raise marks until you remove it at the gate.");
     }
 
-    pub fn note_no_login(&mut self, store: &str, why: &str) {
-        self.steps.risk(format!(
+    pub fn add_no_login_risk(&mut self, store: &str, why: &str) {
+        self.steps.add_risk(format!(
             "{store}: each program on {} can raise marks. The gate checks no login, because {why}.",
             self.hosts()
         ));
     }
 
-    /// `is_usual`: a command finds `output` without `-c`.
-    pub fn next_steps(&self, output: &Path, is_usual: bool, start: &Start) -> String {
+    /// `is_default_path`: a command finds `output` without `-c`.
+    pub fn next_steps(&self, output: &Path, is_default_path: bool, start: &StartAction) -> String {
         let steps = &self.steps;
-        let file = shell(&output.to_string_lossy());
+        let file = shell_quote(&output.to_string_lossy());
         let mut lines = Vec::from_iter(steps.found.iter().map(|found| format!("Found {found}.")));
         lines.push(self.written(&file, start));
         if self.has_job_file() {
-            lines.push(format!("Wrote the job's file {}.", shell(&self.job_file_name())));
+            lines.push(format!(
+                "Wrote the job's file {}.",
+                shell_quote(&self.job_file_name())
+            ));
         }
         lines.push(format!("Only {} can connect.", self.hosts()));
         lines.extend(steps.notes.clone());
@@ -107,18 +110,18 @@ impl Draft {
         let risks = self.risks(&file, start);
         lines.extend((!risks.is_empty()).then(|| "\nStill unsafe afterwards:".into()));
         lines.extend(risks.iter().map(|risk| format!("* {risk}")));
-        let is_for_unit = self.wishes.is_for_unit;
+        let is_for_unit = self.options.is_for_unit;
         let start = match is_for_unit {
             true => start_step_of_unit(start),
             false => start_step(start, &file),
         };
         lines.push(format!("\n1. {start}"));
-        lines.push(match self.wishes.guards.is_empty() {
+        lines.push(match self.options.guards.is_empty() {
             true if is_for_unit => self.steps_of_job_file(),
             true => self.steps_of_job(),
             false => self.steps_of_service(),
         });
-        let option = match is_usual {
+        let option = match is_default_path {
             true => String::new(),
             false => format!(" -c {file}"),
         };
@@ -128,13 +131,13 @@ impl Draft {
         lines.join("\n")
     }
 
-    fn written(&self, file: &str, start: &Start) -> String {
+    fn written(&self, file: &str, start: &StartAction) -> String {
         let secrets = match self.secrets.len() {
             0 => String::new(),
             1 => " and 1 private file beside it".into(),
             count => format!(" and {count} private files beside it"),
         };
-        if matches!(start, Start::Serve) {
+        if matches!(start, StartAction::Serve) {
             return format!(
                 "Wrote {file}{secrets}. Keep {} on a lasting disk.",
                 self.marks_folder()
@@ -149,14 +152,14 @@ impl Draft {
         format!("Wrote {file}{secrets}.{}", String::from_iter(lists))
     }
 
-    fn risks(&self, file: &str, start: &Start) -> Vec<String> {
+    fn risks(&self, file: &str, start: &StartAction) -> Vec<String> {
         let mut risks = Vec::new();
-        if matches!(start, Start::Serve) && self.marks_id.is_none() {
+        if matches!(start, StartAction::Serve) && self.marks_id.is_none() {
             risks.push(format!(
                 "A gate that loses its marks accepts old tokens. Use init --strict, or `fencegate store identify -c {file}`."
             ));
         }
-        if self.lends_address() && self.tls.is_none() {
+        if self.serves_other_hosts() && self.tls.is_none() {
             let loss = match self.steps.has_tls {
                 true => {
                     "The store has TLS, but the way to the gate has none, so logins and data cross the network unencrypted"
@@ -165,7 +168,7 @@ impl Draft {
             };
             risks.push(format!("{loss}. init takes --tls-cert and --tls-key."));
         }
-        risks.extend(self.lends_address().then(|| LENT_ADDRESS.into()));
+        risks.extend(self.serves_other_hosts().then(|| SHARED_ADDRESS_RISK.into()));
         risks.extend(self.steps.risks.clone());
         risks
     }
@@ -182,10 +185,10 @@ impl Draft {
             false => "",
         };
         let (variables, proxy) = match &steps.proxy {
-            Some(Proxy { variables, gate, .. }) => (
+            Some(ProxySetup { variables, gate, .. }) => (
                 variables
                     .iter()
-                    .map(|variable| shell(variable) + " ")
+                    .map(|variable| shell_quote(variable) + " ")
                     .collect::<String>(),
                 options("--via", &[format!("http_proxy={gate}")]),
             ),
@@ -208,7 +211,7 @@ impl Draft {
 
     pub(super) fn verify_with_flags(&self) -> String {
         let proxy = self.steps.proxy.iter();
-        let caught = Vec::from_iter(proxy.map(|Proxy { store, gate, .. }| format!("{store}={gate}")));
+        let caught = Vec::from_iter(proxy.map(|ProxySetup { store, gate, .. }| format!("{store}={gate}")));
         format!(
             "fencegate verify --strict {}{}{}",
             self.common_flags(),
@@ -235,11 +238,11 @@ impl Draft {
     /// As a word for a shell.
     fn lock_url(&self) -> String {
         let offered = self.steps.lock.as_ref().filter(|_| !self.is_known_job);
-        offered.map_or(LOCK_VARIABLE.into(), |lock| shell(&lock.url))
+        offered.map_or(LOCK_VARIABLE.into(), |lock| shell_quote(&lock.url))
     }
 
     pub(super) fn lock_name(&self) -> &str {
-        self.wishes.lock_name.as_deref().unwrap_or("job")
+        self.options.lock_name.as_deref().unwrap_or("job")
     }
 
     pub(super) fn lock_down_step(&self) -> String {
@@ -250,15 +253,15 @@ impl Draft {
     }
 }
 
-fn start_step(start: &Start, file: &str) -> String {
+fn start_step(start: &StartAction, file: &str) -> String {
     match start {
-        Start::Serve => format!("Start the gate:\n    fencegate serve -c {file}"),
-        Start::Unknown => format!(
+        StartAction::Serve => format!("Start the gate:\n    fencegate serve -c {file}"),
+        StartAction::Unknown => format!(
             "init sees no gate that runs with this file. If there is one, run `fencegate reload`. Otherwise start it:\n    \
              fencegate serve -c {file}"
         ),
-        Start::Reload => format!("Let the running gate read the file:\n    fencegate reload -c {file}"),
-        Start::Restart(keys) => format!(
+        StartAction::Reload => format!("Let the running gate read the file:\n    fencegate reload -c {file}"),
+        StartAction::Restart(keys) => format!(
             "The gate needs a restart, because it runs with another value for {}. Stop it, and start it again:\n    \
              fencegate serve -c {file}",
             keys.join(", ")
@@ -266,15 +269,15 @@ fn start_step(start: &Start, file: &str) -> String {
     }
 }
 
-fn start_step_of_unit(start: &Start) -> String {
+fn start_step_of_unit(start: &StartAction) -> String {
     match start {
-        Start::Serve => "Start the gate:\n    systemctl enable --now fencegate".into(),
-        Start::Unknown => {
+        StartAction::Serve => "Start the gate:\n    systemctl enable --now fencegate".into(),
+        StartAction::Unknown => {
             "init sees no gate that runs with this file. Start it:\n    systemctl enable --now fencegate"
                 .into()
         }
-        Start::Reload => "Let the running gate read the file:\n    systemctl reload fencegate".into(),
-        Start::Restart(keys) => format!(
+        StartAction::Reload => "Let the running gate read the file:\n    systemctl reload fencegate".into(),
+        StartAction::Restart(keys) => format!(
             "The gate needs a restart, because it runs with another value for {}:\n    systemctl restart fencegate",
             keys.join(", ")
         ),
@@ -284,7 +287,7 @@ fn start_step_of_unit(start: &Start) -> String {
 pub(super) fn options(name: &str, values: &[String]) -> String {
     values
         .iter()
-        .map(|value| format!(" {name} {}", shell(value)))
+        .map(|value| format!(" {name} {}", shell_quote(value)))
         .collect()
 }
 
@@ -292,16 +295,16 @@ pub(super) fn options(name: &str, values: &[String]) -> String {
 pub(crate) fn run_line(file: &str, listener: &str) -> String {
     format!(
         "    fencegate lock-down -c {} --run {}",
-        shell(file),
-        shell(listener)
+        shell_quote(file),
+        shell_quote(listener)
     )
 }
 
 /// One word for a shell.
-pub(crate) fn shell(text: &str) -> String {
+pub(crate) fn shell_quote(text: &str) -> String {
     match text
         .chars()
-        .all(|sign| sign.is_ascii_alphanumeric() || "-_./:@=,%+".contains(sign))
+        .all(|character| character.is_ascii_alphanumeric() || "-_./:@=,%+".contains(character))
     {
         true => text.to_owned(),
         false => format!("'{}'", text.replace('\'', r"'\''")),
@@ -310,7 +313,7 @@ pub(crate) fn shell(text: &str) -> String {
 
 const PRIVATE_AUTHORITY: &str =
     "If the gate's certificate has a private authority, name that in SSL_CERT_FILE on the job's hosts.";
-const LENT_ADDRESS: &str = "The job gets each right that a store gives to this host's address.";
+const SHARED_ADDRESS_RISK: &str = "The job gets each right that a store gives to this host's address.";
 pub(super) const CHOOSE_LOCK: &str = "Set LOCK_URL to a lock service that the job reaches directly: etcd://HOST:2379, kubernetes://NAMESPACE, \
     zookeeper://HOST:2181, postgres://USER@HOST/DATABASE, mysql://USER@HOST/DATABASE, or redis://HOST on another server than the job's data.";
 const LOCK_VARIABLE: &str = "\"$LOCK_URL\"";

@@ -9,7 +9,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::server::ParsedCertificate;
 
-use super::{Yaml, whole_path, yaml};
+use super::{Yaml, absolute_path, yaml};
 
 pub(crate) struct GateTls {
     pub(super) keys: Yaml,
@@ -20,7 +20,7 @@ pub(crate) struct GateTls {
 impl GateTls {
     /// For a gate that the jobs reach at `ip`.
     pub(crate) fn read(cert: &Path, key: &Path, ip: IpAddr) -> io::Result<GateTls> {
-        let keys = yaml! { cert_file: whole_path(cert)?, key_file: whole_path(key)? };
+        let keys = yaml! { cert_file: absolute_path(cert)?, key_file: absolute_path(key)? };
         let certificate = CertificateDer::from_pem_file(cert).map_err(io::Error::other)?;
         let parsed = ParsedCertificate::try_from(&certificate).map_err(io::Error::other)?;
         if verify_server_name(&parsed, &ip.into()).is_ok() {

@@ -1,7 +1,7 @@
 //! What `--service` changes in a draft: the gate runs in `packaging/fencegate.service`, and the job gets a file.
 
 use super::steps::{CHOOSE_LOCK, LOCK_ELSEWHERE};
-use super::{Draft, Yaml, shell};
+use super::{ConfigDraft, Yaml, shell_quote};
 
 /// The unit's configuration.
 pub(crate) const UNIT_FILE: &str = "/etc/fencegate/fencegate.yaml";
@@ -10,10 +10,10 @@ pub(crate) const UNIT_VARIABLES: &str = "/etc/default/fencegate";
 pub(crate) const UNIT_MARKS: &str = "/var/lib/fencegate/marks";
 pub(crate) const UNIT_LOG: &str = "/var/log/fencegate/fencegate.log";
 
-impl Draft {
+impl ConfigDraft {
     /// Whether `init` writes a file for the job. A known job has further stores, and `--guard` is for no job.
     pub fn has_job_file(&self) -> bool {
-        self.wishes.is_for_unit && self.wishes.guards.is_empty() && !self.is_known_job
+        self.options.is_for_unit && self.options.guards.is_empty() && !self.is_known_job
     }
 
     /// The name of the job's file without its extension. It is no path and no option, whatever the lock's name is.
@@ -74,7 +74,7 @@ impl Draft {
 
     pub(super) fn steps_of_job_file(&self) -> String {
         let steps = &self.steps;
-        let file = shell(&self.job_file_name());
+        let file = shell_quote(&self.job_file_name());
         let preparation = match &steps.lock {
             _ if self.is_known_job => KEEP_LOCK.into(),
             Some(lock) => lock.preparation.clone(),
@@ -88,7 +88,7 @@ impl Draft {
                  fencegate hold -f {file}",
                 self.env_file
                     .as_ref()
-                    .map_or(String::new(), |name| format!(" and {}", shell(name)))
+                    .map_or(String::new(), |name| format!(" and {}", shell_quote(name)))
             ),
         };
         // `verify` can't use a proxy, so it needs other options than the job.
@@ -107,7 +107,7 @@ impl Draft {
 
     fn changes_of_job_file(&self) -> String {
         let variables = self.steps.proxy.as_ref().map(|proxy| {
-            let variables = Vec::from_iter(proxy.variables.iter().map(|variable| shell(variable)));
+            let variables = Vec::from_iter(proxy.variables.iter().map(|variable| shell_quote(variable)));
             format!(
                 "\nAlso give the job these variables:\n    {}",
                 variables.join(" ")

@@ -146,7 +146,7 @@ fn is_word(text: &str) -> bool {
     text.starts_with(|first: char| first.is_ascii_alphanumeric())
         && text
             .chars()
-            .all(|sign| sign.is_ascii_alphanumeric() || "-_.".contains(sign))
+            .all(|character| character.is_ascii_alphanumeric() || "-_.".contains(character))
         && !text.eq_ignore_ascii_case("null")
 }
 

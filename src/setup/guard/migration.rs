@@ -2,17 +2,17 @@
 //!
 //! The migrations skip only SQLite, on which applications run their tests. A server of the wrong kind refuses the SQL.
 
-use super::{Guard, Product, fingerprint};
+use super::{SqlProduct, TableGuard, fingerprint};
 
-pub(crate) struct Migration {
-    product: Product,
+pub(crate) struct GuardMigration {
+    product: SqlProduct,
     forward: Vec<String>,
     backward: Vec<String>,
 }
 
-impl Migration {
-    pub fn installing(product: Product, guard: &Guard) -> Migration {
-        Migration {
+impl GuardMigration {
+    pub fn installing(product: SqlProduct, guard: &TableGuard) -> GuardMigration {
+        GuardMigration {
             product,
             forward: product.install(guard),
             backward: product.remove(&guard.table),
@@ -24,7 +24,8 @@ impl Migration {
     }
 
     pub fn sql(&self) -> String {
-        let ended = |statement: &String| match self.product != Product::Postgres && statement.contains(';') {
+        let ended = |statement: &String| match self.product != SqlProduct::Postgres && statement.contains(';')
+        {
             true => format!("DELIMITER //\n{statement}//\nDELIMITER ;\n"),
             false => format!("{statement};\n"),
         };
@@ -138,10 +139,10 @@ def run(statements: list[str]) -> None:
 
 fn python_text(text: &str) -> String {
     let quotes = if text.contains('\n') { r#"""""# } else { "\"" };
-    let escape = |sign: char| match sign {
-        '\\' | '"' => format!("\\{sign}"),
-        '\n' | ' '..='~' => sign.into(),
-        _ => format!("\\U{:08x}", u32::from(sign)),
+    let escape = |character: char| match character {
+        '\\' | '"' => format!("\\{character}"),
+        '\n' | ' '..='~' => character.into(),
+        _ => format!("\\U{:08x}", u32::from(character)),
     };
     format!("{quotes}{}{quotes}", text.chars().map(escape).collect::<String>())
 }

@@ -1,8 +1,8 @@
 //! The guard: triggers that refuse a change of a row unless the transaction has presented a token for that row's
 //! resource. This module writes their SQL, and judges what a server's catalogue says about them. It sends nothing.
 //!
-//! The code of each trigger has a label with its [`Policy`]. `verify` writes that code again from the label, and
-//! compares the two. So a change of released code needs a new [`Format`].
+//! The code of each trigger has a label with its [`GuardPolicy`]. `verify` writes that code again from the label, and
+//! compares the two. So a change of released code needs a new [`TriggerVersion`].
 
 mod migration;
 mod mysql;
@@ -15,25 +15,25 @@ use std::str::FromStr;
 use percent_encoding::{AsciiSet, utf8_percent_encode};
 use ring::digest::{SHA256, digest};
 
-pub(crate) use self::migration::Migration;
-pub(crate) use self::names::{Pattern, TableName, WrongName};
+pub(crate) use self::migration::GuardMigration;
+pub(crate) use self::names::{GuardNameError, RowPattern, TableName};
 use crate::base::{hex, percent};
 
 /// The guard of one table.
-pub(crate) struct Guard {
+pub(crate) struct TableGuard {
     pub table: TableName,
-    pub policy: Policy,
+    pub policy: GuardPolicy,
 }
 
 /// Which lock a change needs.
-pub(crate) struct Policy {
-    pub pattern: Pattern,
+pub(crate) struct GuardPolicy {
+    pub pattern: RowPattern,
     pub covers_inserts: bool,
 }
 
 /// A version of the triggers' code. Only the last one is installed, and `verify` accepts each.
 #[derive(Clone, Copy)]
-enum Format {
+enum TriggerVersion {
     /// That of 0.8.0. It refuses each change that meets a NULL key, and doesn't know which rows are new.
     First,
     Second,
@@ -43,11 +43,11 @@ enum Format {
 #[derive(Clone)]
 pub(crate) struct NamedGuard {
     pub table: TableName,
-    pub pattern: Option<Pattern>,
+    pub pattern: Option<RowPattern>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Product {
+pub(crate) enum SqlProduct {
     Postgres,
     Mysql,
     Mariadb,
@@ -55,7 +55,7 @@ pub(crate) enum Product {
 
 /// Why a table is not known to be guarded.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Flaw {
+pub(crate) enum GuardError {
     #[error("this login finds no such table; write its name as the catalogue has it")]
     NoTable,
     #[error("it has no guard; {INSTALL}")]
@@ -87,46 +87,46 @@ pub(crate) enum Flaw {
     Unreadable(#[from] serde_json::Error),
 }
 
-impl Product {
+impl SqlProduct {
     /// The statements that install the guard, or replace the table's present one.
-    fn install(self, guard: &Guard) -> Vec<String> {
+    fn install(self, guard: &TableGuard) -> Vec<String> {
         match self {
-            Product::Postgres => vec![postgres::install(guard)],
-            Product::Mysql | Product::Mariadb => mysql::install(guard, self),
+            SqlProduct::Postgres => vec![postgres::install(guard)],
+            SqlProduct::Mysql | SqlProduct::Mariadb => mysql::install(guard, self),
         }
     }
 
     fn remove(self, table: &TableName) -> Vec<String> {
         match self {
-            Product::Postgres => vec![postgres::remove(table)],
-            Product::Mysql | Product::Mariadb => mysql::remove(table),
+            SqlProduct::Postgres => vec![postgres::remove(table)],
+            SqlProduct::Mysql | SqlProduct::Mariadb => mysql::remove(table),
         }
     }
 
     /// A query that reads only the catalogue and the session's settings. Each row is one text of JSON.
-    pub(super) fn question(self, table: &TableName) -> String {
+    pub(super) fn catalog_query(self, table: &TableName) -> String {
         match self {
-            Product::Postgres => postgres::question(table),
-            Product::Mysql | Product::Mariadb => mysql::question(table),
+            SqlProduct::Postgres => postgres::catalog_query(table),
+            SqlProduct::Mysql | SqlProduct::Mariadb => mysql::catalog_query(table),
         }
     }
 
-    /// What the table's guard enforces, from the answer to [`Product::question`].
-    pub(super) fn judge(self, named: &NamedGuard, rows: &[String]) -> Result<Policy, Flaw> {
+    /// What the table's guard enforces, from the answer to [`SqlProduct::catalog_query`].
+    pub(super) fn judge(self, named: &NamedGuard, rows: &[String]) -> Result<GuardPolicy, GuardError> {
         let policy = match self {
-            Product::Postgres => postgres::judge(rows)?,
-            Product::Mysql | Product::Mariadb => mysql::judge(rows)?,
+            SqlProduct::Postgres => postgres::judge(rows)?,
+            SqlProduct::Mysql | SqlProduct::Mariadb => mysql::judge(rows)?,
         };
         match &named.pattern {
             Some(wanted) if wanted.parts != policy.pattern.parts => {
-                Err(Flaw::OtherPattern(policy.pattern.to_string()))
+                Err(GuardError::OtherPattern(policy.pattern.to_string()))
             }
             _ => Ok(policy),
         }
     }
 }
 
-impl Policy {
+impl GuardPolicy {
     /// It has no character that needs an escape in a string of SQL.
     fn label(&self) -> String {
         const ENCODED: &AsciiSet = &percent::ENCODED
@@ -140,17 +140,17 @@ impl Policy {
     }
 
     /// Reads the label in a trigger's code.
-    fn of_body(body: &str) -> Option<Policy> {
+    fn of_body(body: &str) -> Option<GuardPolicy> {
         let (label, _) = body.rsplit_once("policy TEXT DEFAULT '")?.1.split_once('\'')?;
         let pattern = percent::decoded(label.trim_end_matches(INSERTS))?;
-        Some(Policy {
+        Some(GuardPolicy {
             pattern: str::from_utf8(&pattern).ok()?.parse().ok()?,
             covers_inserts: label.ends_with(INSERTS),
         })
     }
 }
 
-impl fmt::Display for Policy {
+impl fmt::Display for GuardPolicy {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let inserts = if self.covers_inserts { "also" } else { "not" };
         write!(out, "{} ({inserts} for INSERT)", self.pattern)
@@ -158,13 +158,13 @@ impl fmt::Display for Policy {
 }
 
 impl FromStr for NamedGuard {
-    type Err = WrongName;
+    type Err = GuardNameError;
 
-    fn from_str(mut text: &str) -> Result<NamedGuard, WrongName> {
+    fn from_str(mut text: &str) -> Result<NamedGuard, GuardNameError> {
         let table = TableName::take(&mut text, &['.', '='])?;
         let pattern = match text {
             "" => None,
-            _ => Some(text.strip_prefix('=').ok_or(WrongName::Table)?.parse()?),
+            _ => Some(text.strip_prefix('=').ok_or(GuardNameError::Table)?.parse()?),
         };
         Ok(NamedGuard { table, pattern })
     }
@@ -175,7 +175,7 @@ fn object_name(table: &TableName, identity: &str) -> String {
     let letters = table
         .name
         .chars()
-        .filter(|sign| sign.is_ascii_alphanumeric() || *sign == '_');
+        .filter(|character| character.is_ascii_alphanumeric() || *character == '_');
     let start = letters.take(25).collect::<String>().to_ascii_lowercase();
     format!("{PREFIX}{start}_{}", fingerprint(identity))
 }
@@ -190,8 +190,8 @@ fn is_same_code(one: &str, other: &str) -> bool {
 }
 
 /// Whether each server, driver and migration tool leaves this character alone between quotes.
-fn is_plain(sign: char) -> bool {
-    sign.is_ascii_alphanumeric() || "_-./:".contains(sign)
+fn is_plain(character: char) -> bool {
+    character.is_ascii_alphanumeric() || "_-./:".contains(character)
 }
 
 /// The beginning of the name of each trigger and function.

@@ -12,20 +12,20 @@ pub(crate) struct TableName {
 
 /// How the columns of a row give the name of its resource.
 #[derive(Clone)]
-pub(crate) struct Pattern {
-    pub(super) parts: Vec<Part>,
+pub(crate) struct RowPattern {
+    pub(super) parts: Vec<RowPatternPart>,
     written: String,
 }
 
 #[derive(Clone, PartialEq, Eq)]
-pub(super) enum Part {
+pub(super) enum RowPatternPart {
     Text(String),
-    Column(String, Spelling),
+    Column(String, ColumnEncoding),
 }
 
 /// How the value of a column becomes text.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Spelling {
+pub(super) enum ColumnEncoding {
     Plain,
     /// Bytes, with small letters.
     Hex,
@@ -34,7 +34,7 @@ pub(super) enum Spelling {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum WrongName {
+pub(crate) enum GuardNameError {
     #[error("a name or a pattern can't be empty")]
     Empty,
     #[error("a name or a pattern can't have a control character")]
@@ -51,7 +51,7 @@ pub(crate) enum WrongName {
 
 impl TableName {
     /// Reads the beginning of a text. A name without quotes goes up to one of `ends`.
-    pub(super) fn take(rest: &mut &str, ends: &[char]) -> Result<TableName, WrongName> {
+    pub(super) fn take(rest: &mut &str, ends: &[char]) -> Result<TableName, GuardNameError> {
         let whole = *rest;
         let first = take_name(rest, ends)?;
         let (schema, name) = match eat(rest, ".") {
@@ -76,11 +76,11 @@ impl TableName {
 }
 
 impl FromStr for TableName {
-    type Err = WrongName;
+    type Err = GuardNameError;
 
-    fn from_str(mut text: &str) -> Result<TableName, WrongName> {
+    fn from_str(mut text: &str) -> Result<TableName, GuardNameError> {
         let table = TableName::take(&mut text, &['.'])?;
-        text.is_empty().then_some(table).ok_or(WrongName::Table)
+        text.is_empty().then_some(table).ok_or(GuardNameError::Table)
     }
 }
 
@@ -90,56 +90,56 @@ impl fmt::Display for TableName {
     }
 }
 
-impl Pattern {
-    pub(super) fn columns(&self) -> impl Iterator<Item = (&str, Spelling)> {
+impl RowPattern {
+    pub(super) fn columns(&self) -> impl Iterator<Item = (&str, ColumnEncoding)> {
         self.parts.iter().filter_map(|part| match part {
-            Part::Text(_) => None,
-            Part::Column(name, spelling) => Some((&**name, *spelling)),
+            RowPatternPart::Text(_) => None,
+            RowPatternPart::Column(name, encoding) => Some((&**name, *encoding)),
         })
     }
 }
 
-impl FromStr for Pattern {
-    type Err = WrongName;
+impl FromStr for RowPattern {
+    type Err = GuardNameError;
 
-    fn from_str(mut rest: &str) -> Result<Pattern, WrongName> {
+    fn from_str(mut rest: &str) -> Result<RowPattern, GuardNameError> {
         let written = checked(rest)?;
         let mut parts = Vec::new();
-        while let Some(sign) = rest.chars().next() {
-            rest = &rest[sign.len_utf8()..];
-            match (sign, parts.last_mut()) {
+        while let Some(character) = rest.chars().next() {
+            rest = &rest[character.len_utf8()..];
+            match (character, parts.last_mut()) {
                 ('{', _) if !eat(&mut rest, "{") => parts.push(take_column(&mut rest)?),
-                ('}', _) if !eat(&mut rest, "}") => return Err(WrongName::Brace),
-                (_, Some(Part::Text(text))) => text.push(sign),
-                _ => parts.push(Part::Text(sign.into())),
+                ('}', _) if !eat(&mut rest, "}") => return Err(GuardNameError::Brace),
+                (_, Some(RowPatternPart::Text(text))) => text.push(character),
+                _ => parts.push(RowPatternPart::Text(character.into())),
             }
         }
-        Ok(Pattern { parts, written })
+        Ok(RowPattern { parts, written })
     }
 }
 
-impl fmt::Display for Pattern {
+impl fmt::Display for RowPattern {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&self.written)
     }
 }
 
 /// What follows an opening brace.
-fn take_column(rest: &mut &str) -> Result<Part, WrongName> {
+fn take_column(rest: &mut &str) -> Result<RowPatternPart, GuardNameError> {
     let name = take_name(rest, &[':', '{', '}'])?;
     let ends = [
-        ("}", Spelling::Plain),
-        (":hex}", Spelling::Hex),
-        (":uuid}", Spelling::Uuid),
+        ("}", ColumnEncoding::Plain),
+        (":hex}", ColumnEncoding::Hex),
+        (":uuid}", ColumnEncoding::Uuid),
     ];
-    let (_, spelling) = ends
+    let (_, encoding) = ends
         .into_iter()
         .find(|(end, _)| eat(rest, end))
-        .ok_or(WrongName::Brace)?;
-    Ok(Part::Column(name, spelling))
+        .ok_or(GuardNameError::Brace)?;
+    Ok(RowPatternPart::Column(name, encoding))
 }
 
-fn take_name(rest: &mut &str, ends: &[char]) -> Result<String, WrongName> {
+fn take_name(rest: &mut &str, ends: &[char]) -> Result<String, GuardNameError> {
     let Some(quote) = ["\"", "`"].into_iter().find(|quote| rest.starts_with(quote)) else {
         let (name, behind) = rest.split_at(rest.find(ends).unwrap_or(rest.len()));
         *rest = behind;
@@ -147,17 +147,17 @@ fn take_name(rest: &mut &str, ends: &[char]) -> Result<String, WrongName> {
     };
     let mut pieces = Vec::new();
     while eat(rest, quote) {
-        let (piece, behind) = rest.split_once(quote).ok_or(WrongName::OpenQuote)?;
+        let (piece, behind) = rest.split_once(quote).ok_or(GuardNameError::OpenQuote)?;
         pieces.push(piece);
         *rest = behind;
     }
     checked(&pieces.join(quote))
 }
 
-fn checked(text: &str) -> Result<String, WrongName> {
+fn checked(text: &str) -> Result<String, GuardNameError> {
     match text {
-        "" => Err(WrongName::Empty),
-        _ if text.contains(char::is_control) => Err(WrongName::Control),
+        "" => Err(GuardNameError::Empty),
+        _ if text.contains(char::is_control) => Err(GuardNameError::Control),
         _ => Ok(text.to_owned()),
     }
 }

@@ -8,35 +8,35 @@ use tokio::net::lookup_host;
 use crate::base::encoding::text_of;
 use crate::clients::ClientError;
 use crate::endpoint::Endpoint;
-use crate::hold::{NoReport, Question};
-use crate::setup::draft::{Draft, Yaml, source_for, whole_path, yaml};
+use crate::hold::{ReportQuery, ReportQueryError};
+use crate::setup::draft::{ConfigDraft, Yaml, absolute_path, source_address_for, yaml};
 
 /// Makes sure that the URL names a store, and a place that a rule can spell.
 pub(super) async fn check_store(url: &Endpoint, name: &str) -> io::Result<()> {
     if url
         .login()
-        .place
-        .contains(|sign: char| "{}*?\"'`\\$".contains(sign) || sign.is_control())
+        .path
+        .contains(|character: char| "{}*?\"'`\\$".contains(character) || character.is_control())
     {
         return Err(io::Error::other(
             "init takes no name with { } * ? \\ $ or a quote; write its rule by hand",
         ));
     }
-    match Question::about(name).ask(url).await {
-        Ok(_) | Err(NoReport::Refused(_)) => {
+    match ReportQuery::about(name).send(url).await {
+        Ok(_) | Err(ReportQueryError::Refused(_)) => {
             Err(io::Error::other("this is a gate; name the store behind it"))
         }
-        Err(NoReport::Unreachable { cause, .. }) => Err(io::Error::other(format!(
+        Err(ReportQueryError::Unreachable { cause, .. }) => Err(io::Error::other(format!(
             "the store at {} can't be reached: {cause}{}",
             url.host(),
-            cure_for_tls(url, &cause)
+            hint_for_tls(url, &cause)
         ))),
-        Err(NoReport::NoGate | NoReport::Closed) => Ok(()),
+        Err(ReportQueryError::NoGate | ReportQueryError::Closed) => Ok(()),
     }
 }
 
 /// A hosted database may have a certificate for no host, which its own client takes with `verify-ca`.
-fn cure_for_tls(url: &Endpoint, error: &ClientError) -> String {
+fn hint_for_tls(url: &Endpoint, error: &ClientError) -> String {
     match (url.check_without_name(), error) {
         (Some(options), ClientError::Tls(_)) if url.authority().is_some() && !url.waives_name() => format!(
             ". If the certificate names no host, and its authority signs only for this server, write {options} in the URL"
@@ -46,15 +46,15 @@ fn cure_for_tls(url: &Endpoint, error: &ClientError) -> String {
 }
 
 /// The key `upstream.tls`. It also names an authority from the environment, which the gate may lack.
-pub(super) fn upstream_tls(draft: &mut Draft, url: &Endpoint) -> io::Result<Option<Yaml>> {
+pub(super) fn upstream_tls(draft: &mut ConfigDraft, url: &Endpoint) -> io::Result<Option<Yaml>> {
     draft.steps.has_tls |= url.checks_certificate();
-    let file = url.authority().map(|file| whole_path(&file)).transpose()?;
+    let file = url.authority().map(|file| absolute_path(&file)).transpose()?;
     Ok(file.map(|file| yaml! { ca_file: file }))
 }
 
 /// This host's address on the way to a store.
-pub(super) async fn source_for_store(url: &Endpoint) -> io::Result<IpAddr> {
-    source_for(
+pub(super) async fn source_address_for_store(url: &Endpoint) -> io::Result<IpAddr> {
+    source_address_for(
         lookup_host(url.address())
             .await?
             .next()
@@ -64,15 +64,15 @@ pub(super) async fn source_for_store(url: &Endpoint) -> io::Result<IpAddr> {
 }
 
 /// The secret in a file that the configuration names, as the gate reads it.
-pub(super) fn secret_in(path: &str) -> io::Result<String> {
+pub(super) fn read_secret_file(path: &str) -> io::Result<String> {
     let bytes = std::fs::read(path).map_err(|error| io::Error::other(format!("{path}: {error}")))?;
     let text = text_of(&bytes).ok_or_else(|| io::Error::other(format!("{path} has no text")))?;
     Ok(text.trim_ascii().to_owned())
 }
 
-pub(super) fn takes_any_password(cure: &str) -> io::Error {
+pub(super) fn any_password_error(hint: &str) -> io::Error {
     io::Error::other(format!(
-        "the job has a password, but the store takes a wrong one from this host; {cure}"
+        "the job has a password, but the store takes a wrong one from this host; {hint}"
     ))
 }
 

@@ -6,10 +6,10 @@ use std::io;
 use ipnet::IpNet;
 use tokio::net::lookup_host;
 
-use super::drafting::source_for_store;
+use super::drafting::source_address_for_store;
 use crate::endpoint::Endpoint;
-use crate::setup::stores::request::{Direction, Request, shown};
-use crate::setup::stores::step::Step;
+use crate::setup::stores::lock_down_options::{LockDownDirection, LockDownOptions, format_network};
+use crate::setup::stores::step::LockDownStep;
 
 /// The servers of one store. Each is `HOST:PORT`.
 pub(super) struct Firewall {
@@ -27,16 +27,16 @@ impl Firewall {
         }
     }
 
-    pub async fn step(&self, url: &Endpoint, request: &Request) -> io::Result<Step> {
-        Ok(Step::from(match request.direction {
-            Direction::Close => self.close(&request.gates_at(url, None).await?).await?,
-            Direction::Open => self.open(),
+    pub async fn step(&self, url: &Endpoint, options: &LockDownOptions) -> io::Result<LockDownStep> {
+        Ok(LockDownStep::from(match options.direction {
+            LockDownDirection::Close => self.close(&options.gates_at(url, None).await?).await?,
+            LockDownDirection::Open => self.open(),
         }))
     }
 
     /// For a gate on this host.
     pub async fn close_from_here(&self, url: &Endpoint) -> io::Result<String> {
-        self.close(&[source_for_store(url).await?.into()]).await
+        self.close(&[source_address_for_store(url).await?.into()]).await
     }
 
     /// One call of `nft` changes all or nothing, and each port has a chain that a second run replaces.
@@ -47,7 +47,7 @@ impl Firewall {
                 let family = if network.addr().is_ipv6() { "ip6" } else { "ip" };
                 format!(
                     "add rule {chain} tcp dport {port} {family} saddr {} accept",
-                    shown(network)
+                    format_network(network)
                 )
             }));
             rules.push(format!("add rule {chain} tcp dport {port} reject with tcp reset"));
@@ -58,7 +58,7 @@ impl Firewall {
              At a hosted store, change its security group or IP allow list. The job must not share the gate's NAT address.\n\
              On each host of your own store, run this, and keep the table in /etc/nftables.conf:\n{}",
             self.names(),
-            Vec::from_iter(allowed.iter().map(shown)).join(", "),
+            Vec::from_iter(allowed.iter().map(format_network)).join(", "),
             self.command(rules)
         ))
     }

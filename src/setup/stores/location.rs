@@ -6,80 +6,86 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use hyper::Response;
 
-use super::Answers;
+use super::TrialResponses;
 use super::drafting::check_store;
 use crate::base::percent::encoded_path;
-use crate::clients::http::{Head, Login, field, is_of_s3, refusal_in, s3_code};
+use crate::clients::http::{HttpStoreLogin, OutgoingHead, field, is_of_s3, refusal_in, s3_code};
 use crate::clients::{ClientError, connect};
 use crate::endpoint::Endpoint;
-use crate::hold::{DEFAULT_HEADER, OwnPort};
-use crate::net::Stream;
-use crate::setup::draft::existing::{Listener, Rule};
-use crate::setup::draft::{Draft, Target, TrialRead, Yaml, yaml};
+use crate::hold::{DEFAULT_HEADER, InternalPort};
+use crate::net::NetStream;
+use crate::setup::draft::existing::{ExistingListener, ExistingRule};
+use crate::setup::draft::{ConfigDraft, RuleTarget, TrialRead, Yaml, yaml};
 
-pub(super) struct Location<'u> {
+pub(super) struct HttpLocation<'u> {
     pub url: &'u Endpoint,
     /// Decoded, and without slashes at its ends.
     pub path: String,
     /// The answer to a read without a login.
     pub anonymous: Response<Bytes>,
-    pub login: Login,
+    pub login: HttpStoreLogin,
     pub is_dav: bool,
-    /// See [`Target::is_separate`].
+    /// See [`RuleTarget::is_separate`].
     pub is_separate: bool,
     /// The file's listeners that may lead to its server.
-    neighbours: Vec<Listener>,
+    existing_listeners: Vec<ExistingListener>,
 }
 
 /// Sorts the URLs of one server into those of S3, and the others.
-pub(super) async fn look<'u>(
-    draft: &Draft,
+pub(super) async fn inspect<'u>(
+    draft: &ConfigDraft,
     urls: &[&'u Endpoint],
-) -> io::Result<(Vec<Location<'u>>, Vec<Location<'u>>)> {
-    let mut places = Vec::new();
+) -> io::Result<(Vec<HttpLocation<'u>>, Vec<HttpLocation<'u>>)> {
+    let mut locations = Vec::new();
     for url in urls {
-        check_store(url, &(encoded_path(&url.login().place) + "/")).await?;
-        let mut place = Location::of(url).await?;
-        place.is_dav =
-            !place.is_s3() && field(&place.ask(&place.login, "OPTIONS", "").await?, "dav").is_some();
-        place.neighbours = neighbours(draft, url).await;
-        places.push(place);
+        check_store(url, &(encoded_path(&url.login().path) + "/")).await?;
+        let mut location = HttpLocation::of(url).await?;
+        location.is_dav = !location.is_s3()
+            && field(&location.request(&location.login, "OPTIONS", "").await?, "dav").is_some();
+        location.existing_listeners = existing_listeners(draft, url).await;
+        locations.push(location);
     }
-    let is_separate = !draft.resources.has_several_sites && are_separate(&places);
-    for place in &mut places {
-        place.is_separate = is_separate;
+    let is_separate = !draft.resources.has_several_sites && are_separate(&locations);
+    for location in &mut locations {
+        location.is_separate = is_separate;
     }
-    Ok(places.into_iter().partition(Location::is_s3))
+    Ok(locations.into_iter().partition(HttpLocation::is_s3))
 }
 
 /// Only in S3 and WebDAV does the gate see all places that a request changes. No read shows whether a store ignores case.
-fn are_separate(places: &[Location<'_>]) -> bool {
-    let mut paths: Vec<PathBuf> = places
+fn are_separate(locations: &[HttpLocation<'_>]) -> bool {
+    let mut paths: Vec<PathBuf> = locations
         .iter()
-        .map(|place| place.path.to_lowercase().into())
+        .map(|location| location.path.to_lowercase().into())
         .collect();
     paths.sort();
     let overlap = paths.windows(2).any(|pair| pair[1].starts_with(&pair[0]));
-    !overlap && places.iter().all(|place| place.is_s3() || place.is_dav)
+    !overlap
+        && locations
+            .iter()
+            .all(|location| location.is_s3() || location.is_dav)
 }
 
-async fn neighbours(draft: &Draft, url: &Endpoint) -> Vec<Listener> {
+async fn existing_listeners(draft: &ConfigDraft, url: &Endpoint) -> Vec<ExistingListener> {
     let mut addresses = vec![url.address()];
     // A site often has both schemes.
     if let Some((host, "80" | "443")) = url.address().rsplit_once(':') {
         addresses = vec![format!("{host}:80"), format!("{host}:443")];
     }
-    draft.existing.at(url.protocol, &addresses, None).await
+    draft.existing.listeners_at(url.protocol, &addresses, None).await
 }
 
 /// The listeners that the file has for this job at this server's address. It is an error if the file has one of the places.
-pub(super) fn own_listeners(draft: &Draft, places: &[Location<'_>]) -> io::Result<Vec<Listener>> {
-    let url = places[0].url;
-    let mut listeners = places[0].neighbours.clone();
+pub(super) fn own_listeners(
+    draft: &ConfigDraft,
+    locations: &[HttpLocation<'_>],
+) -> io::Result<Vec<ExistingListener>> {
+    let url = locations[0].url;
+    let mut listeners = locations[0].existing_listeners.clone();
     for listener in &listeners {
-        for Location { path, .. } in places {
-            if let Some(rule) = listener.fenced().find(|rule| rule.may_reach(path)) {
-                return Err(overlap(draft, listener, rule, url, path));
+        for HttpLocation { path, .. } in locations {
+            if let Some(rule) = listener.fenced_rules().find(|rule| rule.may_reach(path)) {
+                return Err(overlap_error(draft, listener, rule, url, path));
             }
         }
     }
@@ -87,11 +93,17 @@ pub(super) fn own_listeners(draft: &Draft, places: &[Location<'_>]) -> io::Resul
     Ok(listeners)
 }
 
-fn overlap(draft: &Draft, listener: &Listener, rule: &Rule, url: &Endpoint, path: &str) -> io::Error {
+fn overlap_error(
+    draft: &ConfigDraft,
+    listener: &ExistingListener,
+    rule: &ExistingRule,
+    url: &Endpoint,
+    path: &str,
+) -> io::Error {
     let what = format!("/{path}, or data in it");
     let if_same = match draft.owns(&rule.owner) {
-        true => listener.has_already(rule, &what),
-        false => listener.shared(rule, &what, "Give each job a folder of its own"),
+        true => listener.already_fenced_error(rule, &what),
+        false => listener.shared_data_error(rule, &what, "Give each job a folder of its own"),
     };
     match listener.has_url_of(url) {
         true => if_same,
@@ -104,103 +116,113 @@ fn overlap(draft: &Draft, listener: &Listener, rule: &Rule, url: &Endpoint, path
 }
 
 /// A read of a file that doesn't exist, and outside S3 a look at the folder.
-pub(super) async fn read_both_ways(way: &TrialRead, port: &OwnPort) -> Result<Answers, ClientError> {
-    let place = Location::of(&way.store).await?;
+pub(super) async fn read_direct_and_via_gate(
+    trial_read: &TrialRead,
+    port: &InternalPort,
+) -> Result<TrialResponses, ClientError> {
+    let location = HttpLocation::of(&trial_read.store).await?;
     let local = format!("127.0.0.1:{}", port.number);
     let requests = [("GET", MISSING_FILE), ("HEAD", "")];
     let (mut direct, mut through) = (Vec::new(), Vec::new());
-    for (method, file) in &requests[..if place.is_s3() { 1 } else { 2 }] {
-        direct.push(in_short(&place.ask(&place.login, method, file).await?));
-        let host = way.host.as_deref().unwrap_or(&local);
-        let answer = place
-            .send(port.connect().await?, host, &place.login, method, file)
+    for (method, file) in &requests[..if location.is_s3() { 1 } else { 2 }] {
+        direct.push(summarize_response(
+            &location.request(&location.login, method, file).await?,
+        ));
+        let host = trial_read.host.as_deref().unwrap_or(&local);
+        let response = location
+            .send(port.connect().await?, host, &location.login, method, file)
             .await?;
-        if let Some(refusal) = refusal_in(&answer) {
+        if let Some(refusal) = refusal_in(&response) {
             return Err(ClientError::Refused(refusal));
         }
-        through.push(in_short(&answer));
+        through.push(summarize_response(&response));
     }
-    Ok(Answers {
+    Ok(TrialResponses {
         direct: vec![direct.join(", ")],
         through: through.join(", "),
     })
 }
 
 /// The status, and the code of an error of S3.
-pub(super) fn in_short(answer: &Response<Bytes>) -> String {
-    let code = s3_code(answer).map(|code| format!(" ({code})"));
-    format!("{}{}", answer.status(), code.unwrap_or_default())
+pub(super) fn summarize_response(response: &Response<Bytes>) -> String {
+    let code = s3_code(response).map(|code| format!(" ({code})"));
+    format!("{}{}", response.status(), code.unwrap_or_default())
 }
 
-impl<'u> Location<'u> {
+impl<'u> HttpLocation<'u> {
     /// For a store of the file, whose job's login is unknown.
-    pub(super) async fn as_stranger(url: &'u Endpoint) -> io::Result<Location<'u>> {
-        let place = Location::without_login(url).await;
-        place.map_err(|error| io::Error::other(format!("{} can't be asked: {error}", url.address())))
+    pub(super) async fn anonymous(url: &'u Endpoint) -> io::Result<HttpLocation<'u>> {
+        let location = HttpLocation::without_login(url).await;
+        location.map_err(|error| io::Error::other(format!("{} can't be asked: {error}", url.address())))
     }
 
-    async fn without_login(url: &'u Endpoint) -> io::Result<Location<'u>> {
-        let mut place = Location {
+    async fn without_login(url: &'u Endpoint) -> io::Result<HttpLocation<'u>> {
+        let mut location = HttpLocation {
             url,
-            path: url.login().place,
+            path: url.login().path,
             anonymous: Response::default(),
-            login: Login::Anonymous,
+            login: HttpStoreLogin::Anonymous,
             is_dav: false,
             is_separate: false,
-            neighbours: Vec::new(),
+            existing_listeners: Vec::new(),
         };
-        place.anonymous = place.read(&Login::Anonymous).await?;
-        Ok(place)
+        location.anonymous = location.read(&HttpStoreLogin::Anonymous).await?;
+        Ok(location)
     }
 
-    async fn of(url: &'u Endpoint) -> io::Result<Location<'u>> {
-        let mut place = Location::without_login(url).await?;
-        place.login = Login::after(&place.anonymous, url)
+    async fn of(url: &'u Endpoint) -> io::Result<HttpLocation<'u>> {
+        let mut location = HttpLocation::without_login(url).await?;
+        location.login = HttpStoreLogin::for_refusal(&location.anonymous, url)
             .await?
-            .unwrap_or(Login::Anonymous);
-        if let Login::S3(_) = place.login {
-            let signed = place.read(&place.login).await?;
-            place.login.learn_region(&signed);
+            .unwrap_or(HttpStoreLogin::Anonymous);
+        if let HttpStoreLogin::S3(_) = location.login {
+            let signed = location.read(&location.login).await?;
+            location.login.learn_region(&signed);
         }
-        Ok(place)
+        Ok(location)
     }
 
     /// A file that doesn't exist has a short answer, and in S3 one that nothing else has.
-    pub(super) async fn read(&self, login: &Login) -> io::Result<Response<Bytes>> {
-        self.ask(login, "GET", MISSING_FILE).await
+    pub(super) async fn read(&self, login: &HttpStoreLogin) -> io::Result<Response<Bytes>> {
+        self.request(login, "GET", MISSING_FILE).await
     }
 
     /// The same read with this `Host`.
-    pub(super) async fn read_as(&self, host: &str, login: &Login) -> io::Result<Response<Bytes>> {
+    pub(super) async fn read_as(&self, host: &str, login: &HttpStoreLogin) -> io::Result<Response<Bytes>> {
         self.send(connect(self.url).await?, host, login, "GET", MISSING_FILE)
             .await
     }
 
-    pub(super) async fn ask(&self, login: &Login, method: &str, file: &str) -> io::Result<Response<Bytes>> {
+    pub(super) async fn request(
+        &self,
+        login: &HttpStoreLogin,
+        method: &str,
+        file: &str,
+    ) -> io::Result<Response<Bytes>> {
         self.send(connect(self.url).await?, self.url.host(), login, method, file)
             .await
     }
 
     /// A read of this target at the server, outside the place.
-    pub(super) async fn get(&self, login: &Login, target: &str) -> io::Result<Response<Bytes>> {
-        let head = Head {
+    pub(super) async fn get(&self, login: &HttpStoreLogin, target: &str) -> io::Result<Response<Bytes>> {
+        let head = OutgoingHead {
             method: "GET",
             host: self.url.host(),
             target,
             fields: &[],
         };
-        login.ask(connect(self.url).await?, head, b"").await
+        login.send(connect(self.url).await?, head, b"").await
     }
 
     async fn send(
         &self,
-        stream: Stream,
+        stream: NetStream,
         host: &str,
-        login: &Login,
+        login: &HttpStoreLogin,
         method: &str,
         file: &str,
     ) -> io::Result<Response<Bytes>> {
-        let head = Head {
+        let head = OutgoingHead {
             method,
             host,
             target: &format!("{}/{file}", encoded_path(&self.path)),
@@ -210,11 +232,11 @@ impl<'u> Location<'u> {
                 &[]
             },
         };
-        login.ask(stream, head, b"").await
+        login.send(stream, head, b"").await
     }
 
     /// For the trial. `host` is what the job has in `Host`, if that is not the local port.
-    pub(super) fn way(&self, listener: &str, via: &str, host: Option<String>) -> TrialRead {
+    pub(super) fn trial_read(&self, listener: &str, via: &str, host: Option<String>) -> TrialRead {
         TrialRead {
             listener: listener.into(),
             via: via.into(),
@@ -224,19 +246,19 @@ impl<'u> Location<'u> {
     }
 
     /// The keys of a rule that say what it fences. `pattern` is its path, or the capture that stands for each first segment.
-    pub(super) fn fence(&self, draft: &mut Draft, listener: &str, pattern: &str) -> Yaml {
+    pub(super) fn fence_keys(&self, draft: &mut ConfigDraft, listener: &str, pattern: &str) -> Yaml {
         let name = match self.is_whole_server() {
             true => listener.to_owned(),
             false => format!("{listener}/{pattern}"),
         };
-        let target = Target {
+        let target = RuleTarget {
             url: self.url,
             server_id: None,
             is_s3: self.is_s3(),
             is_separate: self.is_separate,
-            neighbours: &self.neighbours,
+            existing_listeners: &self.existing_listeners,
         };
-        yaml! { resource: draft.resource(name, &target), token: yaml! { header: DEFAULT_HEADER } }
+        yaml! { resource: draft.choose_resource(name, &target), token: yaml! { header: DEFAULT_HEADER } }
     }
 
     /// Whether it stands for all paths of a server, and these must have one resource.

@@ -1,23 +1,23 @@
 //! Compares the fence of another spelling of a name with that of the name. The gate is only asked, so no mark is raised.
 
 use crate::clients::ClientError;
-use crate::setup::outcome::Outcome;
-use crate::setup::place::Place;
+use crate::setup::outcome::CheckOutcome;
+use crate::setup::target::VerifyTarget;
 
 /// Another name, and the cure if it gets past the fence.
-pub(super) type Spelling = (String, &'static str);
+pub(super) type AlternativeSpelling = (String, &'static str);
 
 /// `is_same` says whether the store takes a spelling for the same data.
 pub(super) async fn check(
-    place: &Place,
-    spellings: &[Spelling],
+    target: &VerifyTarget,
+    spellings: &[AlternativeSpelling],
     mut is_same: impl AsyncFnMut(&str) -> Result<bool, ClientError>,
-) -> Result<Outcome, ClientError> {
-    for gate in &place.gates {
-        for (spelling, cure) in spellings {
-            let report = match gate.ask(spelling, "PUT").await {
+) -> Result<CheckOutcome, ClientError> {
+    for gate in &target.gates {
+        for (spelling, hint) in spellings {
+            let report = match gate.query(spelling, "PUT").await {
                 Ok(report) => report,
-                Err(why) => return Ok(Outcome::Unknown(why.to_string())),
+                Err(why) => return Ok(CheckOutcome::Unknown(why.to_string())),
             };
             let mut own = gate.report().into_iter().flat_map(|own| &own.resources);
             let is_fenced = own.all(|own| report.resources.iter().any(|other| other.name == own.name));
@@ -26,13 +26,13 @@ pub(super) async fn check(
                     Some(other) => format!("the fence of {}", other.name),
                     None => "no fence".into(),
                 };
-                return Ok(Outcome::failure(format!(
-                    "the store takes {spelling} for the same data, and the gate gives that {fence}; {cure}"
+                return Ok(CheckOutcome::failure(format!(
+                    "the store takes {spelling} for the same data, and the gate gives that {fence}; {hint}"
                 )));
             }
         }
     }
-    Ok(Outcome::Shown(format!(
+    Ok(CheckOutcome::Shown(format!(
         "of {} tried, each is fenced, refused, or other data for the store",
         spellings.len()
     )))

@@ -3,18 +3,18 @@
 //! A step that runs on the gate's host is a script, which can run again after each change. Any other is a text whose
 //! indented lines go to the store's administrator.
 
-use crate::setup::draft::shell;
+use crate::setup::draft::shell_quote;
 
 #[derive(PartialEq)]
-pub(crate) struct Step {
+pub(crate) struct LockDownStep {
     /// For people. If there is a script, the indented line runs it.
     pub text: String,
     pub script: Option<String>,
 }
 
-impl From<String> for Step {
-    fn from(text: String) -> Step {
-        Step { text, script: None }
+impl From<String> for LockDownStep {
+    fn from(text: String) -> LockDownStep {
+        LockDownStep { text, script: None }
     }
 }
 
@@ -44,5 +44,9 @@ pub(super) fn call<'w>(function: &str, arguments: impl IntoIterator<Item = &'w s
 }
 
 fn word(text: &str) -> String {
-    if text.is_empty() { "''".into() } else { shell(text) }
+    if text.is_empty() {
+        "''".into()
+    } else {
+        shell_quote(text)
+    }
 }

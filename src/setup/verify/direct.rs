@@ -1,76 +1,77 @@
 //! Checks that the store refuses a direct write: `bypass` at the gate's place, with the login that the gate got.
 
-use super::findings::{Check, Findings};
+use super::findings::{TargetFindings, VerifyCheck};
 use crate::endpoint::Endpoint;
 use crate::setup::bypass;
-use crate::setup::outcome::Outcome;
-use crate::setup::probe::{Job, Verdict};
+use crate::setup::outcome::CheckOutcome;
+use crate::setup::probe::{BypassVerdict, JobHints};
 
 pub(super) async fn check(
-    findings: &mut Findings<'_>,
+    findings: &mut TargetFindings<'_>,
     is_strict: bool,
     is_anonymous: bool,
     warnings: &mut Vec<String>,
 ) {
-    let place = findings.place;
-    let Some(servers) = &place.store else {
+    let target = findings.target;
+    let Some(servers) = &target.store else {
         let why = "name the store's own address with --store";
-        return findings.note(Check::DirectWrite, Outcome::Unknown(why.into()));
+        return findings.record(VerifyCheck::DirectWrite, CheckOutcome::Unknown(why.into()));
     };
-    let job = Job {
-        prefix: &place.prefix,
+    let job = JobHints {
+        prefix: &target.prefix,
         is_anonymous,
     };
     let mut tries = Vec::new();
     for server in &servers.each {
-        let server = &with_login(server, place.url()).with_place(&place.path);
-        let verdict = match place.is_exact() {
+        let server = &with_login(server, target.url()).with_path(&target.path);
+        let verdict = match target.is_exact() {
             true => Ok(bypass::without_write(server, job).await),
-            false => bypass::attempt(server, job, warnings).await,
+            false => bypass::try_direct_write(server, job, warnings).await,
         };
-        let mut verdict = verdict.unwrap_or_else(|error| Verdict::Unknown(error.to_string()));
+        let mut verdict = verdict.unwrap_or_else(|error| BypassVerdict::Unknown(error.to_string()));
         // A mistyped login in `--store` is refused too. That of the gate's URL is known to work.
         if is_strict
-            && matches!(verdict, Verdict::Closed(_))
-            && findings.is_shown(Check::LateWrite)
-            && let Some(as_job) = with_other_login(server, place.url())
-            && let Ok(open @ Verdict::Open(_)) = bypass::attempt(&as_job, job, &mut Vec::new()).await
+            && matches!(verdict, BypassVerdict::Closed(_))
+            && findings.is_shown(VerifyCheck::LateWrite)
+            && let Some(as_job) = with_other_login(server, target.url())
+            && let Ok(open @ BypassVerdict::Open(_)) =
+                bypass::try_direct_write(&as_job, job, &mut Vec::new()).await
         {
             verdict = open;
         }
-        let is_upstream = place.leads_to(server).await;
+        let is_upstream = target.leads_to(server).await;
         findings.has_upstream |= is_upstream;
         tries.push(judge(verdict, &server.address(), is_upstream));
     }
-    let outcome = match Outcome::worst(tries) {
-        Outcome::Shown(why) if !findings.has_upstream && is_strict => Outcome::Unknown(format!(
+    let outcome = match CheckOutcome::worst(tries) {
+        CheckOutcome::Shown(why) if !findings.has_upstream && is_strict => CheckOutcome::Unknown(format!(
             "{why}. But this may not be the gate's store; give --store the host and port of its upstream.url"
         )),
-        Outcome::Shown(why) if !findings.has_upstream => Outcome::Shown(format!(
+        CheckOutcome::Shown(why) if !findings.has_upstream => CheckOutcome::Shown(format!(
             "{why}. Make sure that this is the gate's store: upstream.url has another address"
         )),
         other => other,
     };
-    findings.note(Check::DirectWrite, outcome);
+    findings.record(VerifyCheck::DirectWrite, outcome);
 }
 
-fn judge(verdict: Verdict, address: &str, is_upstream: bool) -> Outcome {
+fn judge(verdict: BypassVerdict, address: &str, is_upstream: bool) -> CheckOutcome {
     match verdict {
-        Verdict::Gate => Outcome::failure(format!(
+        BypassVerdict::Gate => CheckOutcome::failure(format!(
             "{address} is a gate; give --store the address in its upstream.url"
         )),
-        Verdict::Open(why) => Outcome::failure(format!(
+        BypassVerdict::Open(why) => CheckOutcome::failure(format!(
             "{address} is open: {why}. Lock it down, as `fencegate lock-down` on the gate's host says. \
              A lock-down by address can't stop a job on the gate's host"
         )),
-        Verdict::Unknown(why) => Outcome::Unknown(format!("{address}: {why}")),
-        Verdict::Unreachable(why) if is_upstream => {
-            Outcome::Shown(format!("{why}, and that is the gate's upstream"))
+        BypassVerdict::Unknown(why) => CheckOutcome::Unknown(format!("{address}: {why}")),
+        BypassVerdict::Unreachable(why) if is_upstream => {
+            CheckOutcome::Shown(format!("{why}, and that is the gate's upstream"))
         }
-        Verdict::Unreachable(why) => {
-            Outcome::Unknown(format!("{why}, and the gate's upstream.url is another address"))
+        BypassVerdict::Unreachable(why) => {
+            CheckOutcome::Unknown(format!("{why}, and the gate's upstream.url is another address"))
         }
-        Verdict::Closed(why) => Outcome::Shown(why),
+        BypassVerdict::Closed(why) => CheckOutcome::Shown(why),
     }
 }
 

@@ -1,46 +1,55 @@
 //! The checks that the gates answer themselves: their rules, and their rights for proof.
 
-use crate::clients::in_time;
-use crate::report::{Proof, Report};
-use crate::setup::outcome::Outcome;
-use crate::setup::place::{Extent, Place};
-use crate::setup::stores::{self, Data};
-use crate::wire::report::Fencing;
+use crate::clients::with_step_timeout;
+use crate::report::{GateReport, ProofStatus};
+use crate::setup::outcome::CheckOutcome;
+use crate::setup::stores::{self, DataModel};
+use crate::setup::target::{FenceExtent, VerifyTarget};
+use crate::wire::report::FencingStatus;
 
 /// Whether each address is a gate, and fences the place for these locks.
-pub(super) fn check_rules(place: &Place, locks: &[String]) -> Outcome {
-    let data = stores::of(place.url()).profile().data;
+pub(super) fn check_rules(target: &VerifyTarget, locks: &[String]) -> CheckOutcome {
+    let data = stores::driver_for(target.url()).profile().data;
     let hint = match data {
-        Data::Keys => ". --prefix names the beginning of the job's keys",
-        _ if place.extent == Extent::Unclear => {
+        DataModel::Keys => ". --prefix names the beginning of the job's keys",
+        _ if target.extent == FenceExtent::Unclear => {
             ". A rule fences only this very path. If the job writes nothing below it, add --accept-claims"
         }
-        Data::Files if place.resources().iter().any(|one| one.name.contains(&place.name)) => {
+        DataModel::Files
+            if target
+                .resources()
+                .iter()
+                .any(|one| one.name.contains(&target.name)) =>
+        {
             ". Each object here has its own resource, so name one in the URL"
         }
-        _ if place.path.is_empty() => ". Name the job's folder, bucket or database in the URL",
+        _ if target.path.is_empty() => ". Name the job's folder, bucket or database in the URL",
         _ => "",
     };
-    for gate in &place.gates {
+    for gate in &target.gates {
         let why = match &gate.reports {
             Err(why) => why.to_string(),
-            Ok([write, _]) if let Some(why) = objection(write, locks) => why + hint,
+            Ok([write, _]) if let Some(why) = rule_problem(write, locks) => why + hint,
             Ok([_, removal]) if let Some(why) = removal.fencing.gap() => {
                 format!("a removal passes without a fence: {why}")
             }
-            Ok([_, removal]) if removal.fencing == Fencing::Exempt => EXEMPT.into(),
-            Ok(_) if place.path.is_empty() && data == Data::Tables => {
+            Ok([_, removal]) if removal.fencing == FencingStatus::Exempt => EXEMPT.into(),
+            Ok(_) if target.path.is_empty() && data == DataModel::Tables => {
                 format!("the place is unknown{hint}")
             }
             Ok(_) => continue,
         };
-        return Outcome::failure(match place.gates.len() {
+        return CheckOutcome::failure(match target.gates.len() {
             1 => why,
             _ => format!("{}: {why}", gate.url.address()),
         });
     }
-    let names: Vec<&str> = place.resources().iter().map(|resource| &*resource.name).collect();
-    let gap = match place
+    let names: Vec<&str> = target
+        .resources()
+        .iter()
+        .map(|resource| &*resource.name)
+        .collect();
+    let gap = match target
         .resources()
         .iter()
         .any(|resource| resource.passes_without_token)
@@ -48,18 +57,18 @@ pub(super) fn check_rules(place: &Place, locks: &[String]) -> Outcome {
         true => ". But writes without a token can pass; missing: deny stops them",
         false => "",
     };
-    let extent = if place.is_exact() {
+    let extent = if target.is_exact() {
         " at this very path, and not below it"
     } else {
         ""
     };
-    Outcome::Shown(format!(
+    CheckOutcome::Shown(format!(
         "a rule enforces the fence of {}{extent}{gap}",
         names.join(", ")
     ))
 }
 
-fn objection(report: &Report, locks: &[String]) -> Option<String> {
+fn rule_problem(report: &GateReport, locks: &[String]) -> Option<String> {
     let nearest = report
         .nearest
         .as_ref()
@@ -73,7 +82,7 @@ fn objection(report: &Report, locks: &[String]) -> Option<String> {
     if let Some(why) = report.fencing.gap() {
         return Some(format!("a write passes without a fence: {why}{nearest}"));
     }
-    if report.fencing == Fencing::Exempt {
+    if report.fencing == FencingStatus::Exempt {
         return Some(EXEMPT.into());
     }
     report.resources.iter().find_map(|resource| {
@@ -82,21 +91,23 @@ fn objection(report: &Report, locks: &[String]) -> Option<String> {
     })
 }
 
-pub(super) async fn check_proof(place: &Place) -> Outcome {
+pub(super) async fn check_proof(target: &VerifyTarget) -> CheckOutcome {
     let judge = |proof| match proof {
-        Some(Proof::Works(how)) => Outcome::Shown(how),
-        Some(Proof::Fails(why)) => Outcome::failure(why),
-        Some(Proof::Unused(why)) => Outcome::Unknown(format!("the gate waits for settle_after here: {why}")),
-        None => {
-            Outcome::Unknown("this protocol has no proof; settle_after must cover the longest write".into())
+        Some(ProofStatus::Works(how)) => CheckOutcome::Shown(how),
+        Some(ProofStatus::Fails(why)) => CheckOutcome::failure(why),
+        Some(ProofStatus::Unused(why)) => {
+            CheckOutcome::Unknown(format!("the gate waits for settle_after here: {why}"))
         }
+        None => CheckOutcome::Unknown(
+            "this protocol has no proof; settle_after must cover the longest write".into(),
+        ),
     };
     let mut tries = Vec::new();
-    for gate in &place.gates {
-        let proof = in_time(stores::of(&gate.url).proof(place, gate)).await;
+    for gate in &target.gates {
+        let proof = with_step_timeout(stores::driver_for(&gate.url).proof(target, gate)).await;
         tries.push(proof.map(judge).into());
     }
-    Outcome::worst(tries)
+    CheckOutcome::worst(tries)
 }
 
 const EXEMPT: &str = "a rule with action: pass lets a write here pass without a fence; name a place that has one, or narrow that rule";

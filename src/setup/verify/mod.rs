@@ -14,25 +14,25 @@ mod rights;
 mod strangers;
 mod writes;
 
-pub(crate) use self::find::{Search, find};
-pub(crate) use self::findings::{Check, Conclusion, Findings};
-use self::writes::Writes;
-use super::outcome::Outcome;
-use super::place::Place;
+pub(crate) use self::find::{TargetSearch, find_targets};
+pub(crate) use self::findings::{TargetFindings, VerifyCheck, VerifyConclusion};
+use self::writes::WriteChecks;
+use super::outcome::CheckOutcome;
 use super::stores;
-use crate::hold::{Stop, Token, Trial};
-use crate::report::Resource;
+use super::target::VerifyTarget;
+use crate::hold::{HoldError, HolderTokens, VerifyPlan};
+use crate::report::ReportedResource;
 
 /// One run over all places.
 pub(crate) struct Verification<'v> {
-    trial: &'v Trial<'v>,
-    pub(crate) findings: Vec<Findings<'v>>,
+    trial: &'v VerifyPlan<'v>,
+    pub(crate) findings: Vec<TargetFindings<'v>>,
     pub(crate) warnings: Vec<String>,
 }
 
 /// Why the checks have not ended.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Stopped {
+pub(crate) enum VerifyError {
     #[error("nothing was written or raised; add --yes to confirm")]
     Unconfirmed,
     /// A lock of the same name in another service has numbers of another size.
@@ -42,59 +42,59 @@ pub(crate) enum Stopped {
     )]
     LargeStep { token: u128, resource: String },
     #[error(transparent)]
-    Lock(#[from] Stop),
+    Lock(#[from] HoldError),
 }
 
 /// How a raise could shut out true holders.
 #[derive(Clone, Copy)]
-pub(crate) enum Risk {
+pub(crate) enum RaiseRisk {
     WritesWithoutToken,
     UnknownLock,
 }
 
 impl<'v> Verification<'v> {
     /// Judges the gates' reports. Nothing is sent.
-    pub(crate) fn new(trial: &'v Trial<'v>, places: &'v [Place]) -> Verification<'v> {
-        let begin = |place| Findings::new(place, gates::check_rules(place, &trial.lock_names));
+    pub(crate) fn new(trial: &'v VerifyPlan<'v>, targets: &'v [VerifyTarget]) -> Verification<'v> {
+        let begin = |target| TargetFindings::new(target, gates::check_rules(target, &trial.lock_names));
         Verification {
             trial,
-            findings: places.iter().map(begin).collect(),
+            findings: targets.iter().map(begin).collect(),
             warnings: Vec::new(),
         }
     }
 
     /// The places that [`Verification::with_tokens`] writes to.
-    pub(crate) fn places_to_write(&self) -> Vec<&'v Place> {
-        let is_written = |one: &&Findings<'_>| self.trial.has_tokens && one.is_shown(Check::Gate);
+    pub(crate) fn targets_to_write(&self) -> Vec<&'v VerifyTarget> {
+        let is_written = |one: &&TargetFindings<'_>| self.trial.has_tokens && one.is_shown(VerifyCheck::Gate);
         self.findings
             .iter()
             .filter(is_written)
-            .map(|one| one.place)
+            .map(|one| one.target)
             .collect()
     }
 
-    pub(crate) fn risk(&self, resource: &Resource) -> Option<Risk> {
+    pub(crate) fn risk(&self, resource: &ReportedResource) -> Option<RaiseRisk> {
         match &resource.lock {
             _ if own_resource::is_own(resource) => None,
-            _ if resource.passes_without_token => Some(Risk::WritesWithoutToken),
+            _ if resource.passes_without_token => Some(RaiseRisk::WritesWithoutToken),
             Some(lock) if self.trial.lock_names.contains(lock) => None,
-            _ => Some(Risk::UnknownLock),
+            _ => Some(RaiseRisk::UnknownLock),
         }
     }
 
     /// Runs the checks that need tokens. The scratch object is removed even after a signal.
-    pub(crate) async fn with_tokens(&mut self, allows_large_step: bool) -> Result<(), Stopped> {
+    pub(crate) async fn with_tokens(&mut self, allows_large_step: bool) -> Result<(), VerifyError> {
         let all = &mut self.findings;
         let mut refusal = None;
         let checking = self.trial.with_two_tokens(async |tokens, mut interrupted| {
-            let mut resources = all.iter().flat_map(|one| one.place.resources());
+            let mut resources = all.iter().flat_map(|one| one.target.resources());
             let step = resources.find_map(|resource| large_step(resource, &tokens[1]));
             if step.is_some() && !allows_large_step {
                 refusal = step;
                 return;
             }
-            for findings in all.iter_mut().filter(|one| one.is_shown(Check::Gate)) {
-                let mut writes = Writes::new(findings.place, &tokens);
+            for findings in all.iter_mut().filter(|one| one.is_shown(VerifyCheck::Gate)) {
+                let mut writes = WriteChecks::new(findings.target, &tokens);
                 let is_interrupted = tokio::select! {
                     () = &mut interrupted => true,
                     () = writes.check(findings) => false,
@@ -102,7 +102,7 @@ impl<'v> Verification<'v> {
                 if is_interrupted {
                     writes.clean_up().await;
                 }
-                findings.left = writes.left();
+                findings.leftover = writes.leftover();
                 if is_interrupted {
                     return;
                 }
@@ -115,17 +115,21 @@ impl<'v> Verification<'v> {
     /// Runs the other checks, and gives the reason for each one that has not run.
     pub(crate) async fn without_token(&mut self, is_strict: bool, is_anonymous: bool) {
         for findings in &mut self.findings {
-            let place = findings.place;
-            let is_fenced = findings.is_shown(Check::Gate);
+            let target = findings.target;
+            let is_fenced = findings.is_shown(VerifyCheck::Gate);
             if is_fenced {
-                findings.note(Check::Stranger, strangers::check(place, is_strict).await);
-                findings.note(Check::Proof, gates::check_proof(place).await);
-                if let Some(cure) = stores::of(place.url()).scratch(place).gap_in_spellings().await {
-                    findings.note(Check::Spellings, Outcome::failure(cure.into()));
+                findings.record(VerifyCheck::Stranger, strangers::check(target, is_strict).await);
+                findings.record(VerifyCheck::Proof, gates::check_proof(target).await);
+                if let Some(hint) = stores::driver_for(target.url())
+                    .scratch(target)
+                    .gap_in_spellings()
+                    .await
+                {
+                    findings.record(VerifyCheck::Spellings, CheckOutcome::failure(hint.into()));
                 }
             }
-            if place.is_s3() && findings.is_shown(Check::LateWrite) {
-                findings.note(Check::Rights, rights::check(place, is_strict).await);
+            if target.is_s3() && findings.is_shown(VerifyCheck::LateWrite) {
+                findings.record(VerifyCheck::Rights, rights::check(target, is_strict).await);
             }
             direct::check(findings, is_strict, is_anonymous, &mut self.warnings).await;
             let why = match is_fenced && !self.trial.has_tokens {
@@ -133,16 +137,16 @@ impl<'v> Verification<'v> {
                 false => "an earlier check must pass first",
             };
             for check in findings.checks() {
-                findings.note(check, Outcome::Unknown(why.into()));
+                findings.record(check, CheckOutcome::Unknown(why.into()));
             }
         }
     }
 }
 
-fn large_step(resource: &Resource, token: &Token) -> Option<Stopped> {
-    let token = token.number_of(resource.lock.as_deref())?;
+fn large_step(resource: &ReportedResource, token: &HolderTokens) -> Option<VerifyError> {
+    let token = token.token_of(resource.lock.as_deref())?;
     let is_large = token.checked_ilog10()? > resource.magnitude? + 6;
-    is_large.then(|| Stopped::LargeStep {
+    is_large.then(|| VerifyError::LargeStep {
         token,
         resource: resource.name.clone(),
     })

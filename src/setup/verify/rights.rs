@@ -1,18 +1,19 @@
 //! Checks that the job has no more rights through the gate than the store gives it now.
 
-use crate::clients::in_time;
-use crate::setup::outcome::Outcome;
-use crate::setup::place::Place;
+use crate::clients::with_step_timeout;
+use crate::setup::outcome::CheckOutcome;
 use crate::setup::stores;
+use crate::setup::target::VerifyTarget;
 
 /// A right too many is a failure only under `--strict`.
-pub(super) async fn check(place: &Place, is_strict: bool) -> Outcome {
-    let Some(servers) = &place.store else {
-        return Outcome::Unknown("name the store's own address with --store".into());
+pub(super) async fn check(target: &VerifyTarget, is_strict: bool) -> CheckOutcome {
+    let Some(servers) = &target.store else {
+        return CheckOutcome::Unknown("name the store's own address with --store".into());
     };
-    let compared = in_time(stores::of(place.url()).compare_rights(place, servers.first())).await;
+    let compared =
+        with_step_timeout(stores::driver_for(target.url()).compare_rights(target, servers.first())).await;
     match compared.into() {
-        Outcome::Refuted(_, cure) if !is_strict => Outcome::warning(cure),
+        CheckOutcome::Refuted(_, hint) if !is_strict => CheckOutcome::warning(hint),
         other => other,
     }
 }

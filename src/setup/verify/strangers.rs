@@ -1,106 +1,106 @@
 //! Checks that the gate refuses a client without the job's login, and compares that with the store.
 
-use crate::clients::{ClientError, in_time};
+use crate::clients::{ClientError, with_step_timeout};
 use crate::endpoint::Endpoint;
-use crate::hold::{NoReport, Question};
-use crate::setup::outcome::Outcome;
-use crate::setup::place::{Gate, Place};
-use crate::setup::stores::{self, Reception, Stranger};
+use crate::hold::{ReportQuery, ReportQueryError};
+use crate::setup::outcome::CheckOutcome;
+use crate::setup::stores::{self, AnonymousAccess, AnonymousClient};
+use crate::setup::target::{TargetGate, VerifyTarget};
 
 /// Only a stranger who gets in where the store refuses is a failure, and only under `--strict`.
-pub(super) async fn check(place: &Place, is_strict: bool) -> Outcome {
+pub(super) async fn check(target: &VerifyTarget, is_strict: bool) -> CheckOutcome {
     let mut tries = Vec::new();
-    for gate in &place.gates {
-        tries.push(at_gate(place, gate).await.into());
+    for gate in &target.gates {
+        tries.push(at_gate(target, gate).await.into());
     }
-    match Outcome::worst(tries) {
-        Outcome::Refuted(_, cure) if !is_strict => Outcome::warning(cure),
+    match CheckOutcome::worst(tries) {
+        CheckOutcome::Refuted(_, hint) if !is_strict => CheckOutcome::warning(hint),
         other => other,
     }
 }
 
-async fn at_gate(place: &Place, gate: &Gate) -> Result<Outcome, ClientError> {
-    let stranger = Stranger {
+async fn at_gate(target: &VerifyTarget, gate: &TargetGate) -> Result<CheckOutcome, ClientError> {
+    let client = AnonymousClient {
         user: "",
-        name: &place.subject,
+        name: &target.subject,
         host: gate.host.as_deref(),
     };
     if gate.url.has_certificate() {
         let url = gate.url.without_certificate()?;
-        match Question::about(stranger.name).ask(&url).await {
+        match ReportQuery::about(client.name).send(&url).await {
             Ok(_) => {}
-            Err(NoReport::Unreachable { cause, .. }) if matches!(*cause, ClientError::Tls(_)) => {
-                return Ok(Outcome::Shown(
+            Err(ReportQueryError::Unreachable { cause, .. }) if matches!(*cause, ClientError::Tls(_)) => {
+                return Ok(CheckOutcome::Shown(
                     "the gate refuses a client without a certificate".into(),
                 ));
             }
-            Err(why) => return Ok(Outcome::Unknown(format!("without a certificate: {why}"))),
+            Err(why) => return Ok(CheckOutcome::Unknown(format!("without a certificate: {why}"))),
         }
     }
-    if let Some(users) = stores::of(&gate.url).accounts_to_try(&gate.url.login()) {
-        return with_accounts(place, &gate.url, stranger, &users).await;
+    if let Some(users) = stores::driver_for(&gate.url).accounts_to_try(&gate.url.login()) {
+        return with_accounts(target, &gate.url, client, &users).await;
     }
-    Ok(match visit(stranger, &gate.url).await? {
-        Reception::Admitted => compare(place, stranger, "a client without a login", ADD_CLIENTS).await,
-        Reception::Refused if gate.report().is_some_and(|report| !report.logins.is_empty()) => {
-            Outcome::Shown("the gate refuses a client without a login".into())
+    Ok(match connect_anonymously(client, &gate.url).await? {
+        AnonymousAccess::Admitted => compare(target, client, "a client without a login", ADD_CLIENTS).await,
+        AnonymousAccess::Refused if gate.report().is_some_and(|report| !report.logins.is_empty()) => {
+            CheckOutcome::Shown("the gate refuses a client without a login".into())
         }
-        Reception::Refused => Outcome::warning(format!(
+        AnonymousAccess::Refused => CheckOutcome::warning(format!(
             "the gate checks no login, so a client that may not write can still raise marks; {ADD_CLIENTS}"
         )),
     })
 }
 
 async fn with_accounts(
-    place: &Place,
+    target: &VerifyTarget,
     gate: &Endpoint,
-    stranger: Stranger<'_>,
+    client: AnonymousClient<'_>,
     users: &[String],
-) -> Result<Outcome, ClientError> {
+) -> Result<CheckOutcome, ClientError> {
     let takes = async |user| {
-        let report = Question::about(stranger.name)
-            .ask(&gate.with_login(user, None))
+        let report = ReportQuery::about(client.name)
+            .send(&gate.with_login(user, None))
             .await;
         report.map(|report| report.refusal.is_none())
     };
     let mut tries = Vec::new();
     for user in users {
-        let stranger = Stranger { user, ..stranger };
+        let client = AnonymousClient { user, ..client };
         match takes(user).await {
-            Ok(true) if visit(stranger, gate).await? == Reception::Admitted => {
+            Ok(true) if connect_anonymously(client, gate).await? == AnonymousAccess::Admitted => {
                 let who = format!("{user} without a password");
-                tries.push(compare(place, stranger, &who, ASK_FOR_PASSWORDS).await);
+                tries.push(compare(target, client, &who, ASK_FOR_PASSWORDS).await);
             }
             Ok(_) => {}
-            Err(why) => tries.push(Outcome::Unknown(why.to_string())),
+            Err(why) => tries.push(CheckOutcome::Unknown(why.to_string())),
         }
     }
     if !tries.is_empty() {
-        return Ok(Outcome::worst(tries));
+        return Ok(CheckOutcome::worst(tries));
     }
     Ok(match takes("fencegate_stranger").await {
-        Ok(true) => Outcome::warning(TAKES_EACH_ACCOUNT.into()),
-        Ok(false) => Outcome::Shown("the gate refuses another account".into()),
-        Err(why) => Outcome::Unknown(why.to_string()),
+        Ok(true) => CheckOutcome::warning(TAKES_EACH_ACCOUNT.into()),
+        Ok(false) => CheckOutcome::Shown("the gate refuses another account".into()),
+        Err(why) => CheckOutcome::Unknown(why.to_string()),
     })
 }
 
 /// The gate has admitted this stranger.
-async fn compare(place: &Place, stranger: Stranger<'_>, who: &str, cure: &str) -> Outcome {
-    let stranger = Stranger {
-        host: None,
-        ..stranger
-    };
-    for server in place.store.iter().flat_map(|store| &store.each) {
-        if let Ok(Reception::Refused) = visit(stranger, server).await {
-            return Outcome::failure(format!("the gate lets in {who}, whom the store refuses; {cure}"));
+async fn compare(target: &VerifyTarget, client: AnonymousClient<'_>, who: &str, hint: &str) -> CheckOutcome {
+    let client = AnonymousClient { host: None, ..client };
+    for server in target.store.iter().flat_map(|store| &store.each) {
+        if let Ok(AnonymousAccess::Refused) = connect_anonymously(client, server).await {
+            return CheckOutcome::failure(format!("the gate lets in {who}, whom the store refuses; {hint}"));
         }
     }
-    Outcome::warning(format!("the gate lets in {who}, who can raise marks; {cure}"))
+    CheckOutcome::warning(format!("the gate lets in {who}, who can raise marks; {hint}"))
 }
 
-async fn visit(stranger: Stranger<'_>, url: &Endpoint) -> Result<Reception, ClientError> {
-    in_time(stores::of(url).receive(stranger, &url.without_certificate()?)).await
+async fn connect_anonymously(
+    client: AnonymousClient<'_>,
+    url: &Endpoint,
+) -> Result<AnonymousAccess, ClientError> {
+    with_step_timeout(stores::driver_for(url).try_anonymous(client, &url.without_certificate()?)).await
 }
 
 const ADD_CLIENTS: &str =

@@ -2,48 +2,48 @@
 
 use std::time::Duration;
 
-use super::findings::{Check, Findings};
+use super::findings::{TargetFindings, VerifyCheck};
 use crate::base::Reason;
-use crate::clients::{ClientError, in_time, within};
-use crate::hold::Token;
-use crate::setup::outcome::Outcome;
-use crate::setup::place::{Gate, Place};
-use crate::setup::stores::{self, Created, Scratch};
+use crate::clients::{ClientError, with_step_timeout, within};
+use crate::hold::HolderTokens;
+use crate::setup::outcome::CheckOutcome;
+use crate::setup::stores::{self, FirstWrite, ScratchObject};
+use crate::setup::target::{TargetGate, VerifyTarget};
 
-pub(super) struct Writes<'w> {
-    place: &'w Place,
-    old: &'w Token,
-    new: &'w Token,
-    scratch: Box<dyn Scratch + 'w>,
+pub(super) struct WriteChecks<'w> {
+    target: &'w VerifyTarget,
+    old: &'w HolderTokens,
+    new: &'w HolderTokens,
+    scratch: Box<dyn ScratchObject + 'w>,
     may_exist: bool,
     is_by_claims: bool,
 }
 
-impl<'w> Writes<'w> {
-    pub fn new(place: &'w Place, [old, new]: &'w [Token; 2]) -> Writes<'w> {
-        Writes {
-            place,
+impl<'w> WriteChecks<'w> {
+    pub fn new(target: &'w VerifyTarget, [old, new]: &'w [HolderTokens; 2]) -> WriteChecks<'w> {
+        WriteChecks {
+            target,
             old,
             new,
-            scratch: stores::of(place.url()).scratch(place),
+            scratch: stores::driver_for(target.url()).scratch(target),
             may_exist: false,
             is_by_claims: false,
         }
     }
 
-    /// If this is cancelled, the object stays until [`Writes::clean_up`].
-    pub async fn check(&mut self, findings: &mut Findings<'_>) {
-        findings.note(Check::LateWrite, self.late_write().await);
+    /// If this is cancelled, the object stays until [`WriteChecks::clean_up`].
+    pub async fn check(&mut self, findings: &mut TargetFindings<'_>) {
+        findings.record(VerifyCheck::LateWrite, self.late_write().await);
         findings.is_by_claims = self.is_by_claims;
-        if findings.is_shown(Check::LateWrite) {
-            findings.note(Check::Spellings, self.spellings().await);
-            findings.note(Check::OtherGates, self.other_gates().await);
-            findings.note(
-                Check::CutUpload,
+        if findings.is_shown(VerifyCheck::LateWrite) {
+            findings.record(VerifyCheck::Spellings, self.spellings().await);
+            findings.record(VerifyCheck::OtherGates, self.other_gates().await);
+            findings.record(
+                VerifyCheck::CutUpload,
                 self.scratch.check_cut_upload(self.new).await.into(),
             );
             if findings.needs_guards() {
-                findings.note(Check::Guard, self.scratch.check_guards(self.new).await);
+                findings.record(VerifyCheck::Guard, self.scratch.check_guards(self.new).await);
             }
         }
         self.clean_up().await;
@@ -51,16 +51,16 @@ impl<'w> Writes<'w> {
 
     pub async fn clean_up(&mut self) {
         if self.may_exist {
-            self.may_exist = in_time(self.scratch.remove(self.new)).await.is_err();
+            self.may_exist = with_step_timeout(self.scratch.remove(self.new)).await.is_err();
         }
     }
 
     /// The object, unless it is known to be gone.
-    pub fn left(&self) -> Option<String> {
-        self.place.object.clone().filter(|_| self.may_exist)
+    pub fn leftover(&self) -> Option<String> {
+        self.target.object.clone().filter(|_| self.may_exist)
     }
 
-    async fn late_write(&mut self) -> Outcome {
+    async fn late_write(&mut self) -> CheckOutcome {
         let old = self.old.shown();
         let new = self.new.shown();
         let created = match self.create().await {
@@ -68,13 +68,15 @@ impl<'w> Writes<'w> {
             Err(error) => return not_created(new, &error),
         };
         for _ in 0..LATE_WRITES {
-            match self.write_late(&self.place.gates[0]).await {
+            match self.write_late(&self.target.gates[0]).await {
                 Err(error) if error.reason() == Some(Reason::StaleToken) => {}
                 Err(error) => {
-                    return Outcome::Unknown(format!("token {old} has failed for another reason: {error}"));
+                    return CheckOutcome::Unknown(format!(
+                        "token {old} has failed for another reason: {error}"
+                    ));
                 }
                 Ok(()) => {
-                    return Outcome::failure(format!(
+                    return CheckOutcome::failure(format!(
                         "token {old} passed after token {new}. The rule reads the token in another place: correct its token, or \
                          give --header. Or the address leads to several gates with a folder each: {SHARE}"
                     ));
@@ -83,17 +85,17 @@ impl<'w> Writes<'w> {
         }
         let seen = format!("token {new} passed, then token {old} was refused");
         match created {
-            Created::Object => self.with_data(seen).await,
-            Created::Nothing(why) => Outcome::Shown(format!("{seen}. {why}")),
-            Created::Claim(None) => {
+            FirstWrite::Object => self.with_data(seen).await,
+            FirstWrite::Nothing(why) => CheckOutcome::Shown(format!("{seen}. {why}")),
+            FirstWrite::Claim(None) => {
                 self.is_by_claims = true;
-                Outcome::Shown(format!(
+                CheckOutcome::Shown(format!(
                     "by claims, {seen}. The path may have real data, so nothing was written"
                 ))
             }
-            Created::Claim(Some(status)) => {
+            FirstWrite::Claim(Some(status)) => {
                 self.is_by_claims = true;
-                Outcome::Shown(format!(
+                CheckOutcome::Shown(format!(
                     "by claims, {seen}. The store answers the scratch PUT with {status}, so nothing shows that the job may \
                      write there"
                 ))
@@ -102,71 +104,73 @@ impl<'w> Writes<'w> {
     }
 
     /// Adds what a read of the object shows.
-    async fn with_data(&mut self, seen: String) -> Outcome {
+    async fn with_data(&mut self, seen: String) -> CheckOutcome {
         let new = self.new.shown();
-        match in_time(self.scratch.is_unchanged(self.new)).await {
-            Ok(true) => Outcome::Shown(format!("{seen}, and the data is unchanged")),
-            Ok(false) => Outcome::failure(format!(
+        match with_step_timeout(self.scratch.is_unchanged(self.new)).await {
+            Ok(true) => CheckOutcome::Shown(format!("{seen}, and the data is unchanged")),
+            Ok(false) => CheckOutcome::failure(format!(
                 "{seen}, but a read doesn't give the data of token {new}; let upstream.url name the store itself, and no cache or replica"
             )),
-            Err(error) => Outcome::Unknown(format!("{seen}, but the data can't be read: {error}")),
+            Err(error) => CheckOutcome::Unknown(format!("{seen}, but the data can't be read: {error}")),
         }
     }
 
-    async fn create(&mut self) -> Result<Created, ClientError> {
+    async fn create(&mut self) -> Result<FirstWrite, ClientError> {
         // Before the write, because a signal can end the wait for its answer.
         self.may_exist = true;
         let created = within(WRITE_MAX, self.scratch.create(self.new)).await;
         self.may_exist = match &created {
-            Ok(created) => *created == Created::Object,
+            Ok(created) => *created == FirstWrite::Object,
             Err(error) => error.may_be_applied(),
         };
         created
     }
 
-    async fn write_late(&mut self, gate: &Gate) -> Result<(), ClientError> {
+    async fn write_late(&mut self, gate: &TargetGate) -> Result<(), ClientError> {
         within(WRITE_MAX, self.scratch.change(gate, self.old)).await
     }
 
-    async fn spellings(&mut self) -> Outcome {
+    async fn spellings(&mut self) -> CheckOutcome {
         match self.scratch.gap_in_spellings().await {
-            Some(cure) => Outcome::failure(cure.into()),
+            Some(hint) => CheckOutcome::failure(hint.into()),
             None => self.scratch.check_spellings(self.new).await.into(),
         }
     }
 
-    async fn other_gates(&mut self) -> Outcome {
-        if self.place.gates.len() == 1 {
-            return Outcome::Unknown("only one gate is named. Name any other with a --via of its own".into());
+    async fn other_gates(&mut self) -> CheckOutcome {
+        if self.target.gates.len() == 1 {
+            return CheckOutcome::Unknown(
+                "only one gate is named. Name any other with a --via of its own".into(),
+            );
         }
         let mut tries = Vec::new();
-        for gate in &self.place.gates[1..] {
+        for gate in &self.target.gates[1..] {
             tries.push(self.other_gate(gate).await);
         }
-        Outcome::worst(tries)
+        CheckOutcome::worst(tries)
     }
 
-    async fn other_gate(&mut self, gate: &Gate) -> Outcome {
+    async fn other_gate(&mut self, gate: &TargetGate) -> CheckOutcome {
         let address = gate.url.address();
         let old = self.old.shown();
         match self.write_late(gate).await {
             Err(error) if matches!(error.reason(), Some(Reason::StaleToken | Reason::NotOwner)) => {
-                Outcome::Shown(format!("each refuses token {old} too, or is a standby"))
+                CheckOutcome::Shown(format!("each refuses token {old} too, or is a standby"))
             }
-            Err(error) => Outcome::failure(format!(
+            Err(error) => CheckOutcome::failure(format!(
                 "{address} doesn't refuse token {old} as stale: {error}. Mend that, and {SHARE}"
             )),
-            Ok(()) => Outcome::failure(format!(
+            Ok(()) => CheckOutcome::failure(format!(
                 "{address} lets token {old} pass, so the gates don't share their marks; {SHARE}"
             )),
         }
     }
 }
 
-fn not_created(token: &str, error: &ClientError) -> Outcome {
-    let cure = match error.reason() {
+fn not_created(token: &str, error: &ClientError) -> CheckOutcome {
+    let hint = match error.reason() {
         Some(Reason::Draining | Reason::Overloaded | Reason::NotOwner) => {
-            return Outcome::Unknown(format!("{error}. Try again later"));
+            return CheckOutcome::Unknown(format!("{error}. Try again later"));
         }
         Some(Reason::StaleToken) => {
             ". Is this the job's own lock? If its tokens have begun anew, see `fencegate fences --help`"
@@ -176,7 +180,7 @@ fn not_created(token: &str, error: &ClientError) -> Outcome {
         }
         _ => "",
     };
-    Outcome::failure(format!("the second token, {token}, can't write: {error}{cure}"))
+    CheckOutcome::failure(format!("the second token, {token}, can't write: {error}{hint}"))
 }
 
 /// Each has a connection of its own, which a load balancer may give to another gate.

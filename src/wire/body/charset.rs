@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use super::unreadable::Unreadable;
+use super::unreadable::UnreadableBodyError;
 
 /// How the bytes above 127 are decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,7 +19,7 @@ pub(super) enum Charset {
 
 /// What a byte order mark, a `Content-Type` or an XML declaration says.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Label {
+pub(super) enum CharsetLabel {
     /// Each byte below 128 is its character of ASCII.
     AsciiCompatible(Charset),
     /// As in Shift_JIS, the second byte of a character may look like a quote or a backslash.
@@ -29,9 +29,9 @@ pub(super) enum Label {
 
 impl Charset {
     /// The character set that these labels agree on. A body in UTF-16 is converted before.
-    pub(super) fn of(source: &[u8], labels: &[Option<Label>]) -> Result<Charset, Unreadable> {
-        if labels.contains(&Some(Label::MultiByte)) && !source.is_ascii() {
-            return Err(Unreadable::new(
+    pub(super) fn of(source: &[u8], labels: &[Option<CharsetLabel>]) -> Result<Charset, UnreadableBodyError> {
+        if labels.contains(&Some(CharsetLabel::MultiByte)) && !source.is_ascii() {
+            return Err(UnreadableBodyError::new(
                 "the gate reads only ASCII in the charset of this body; send UTF-8",
             ));
         }
@@ -41,26 +41,31 @@ impl Charset {
         };
         Ok(match first {
             _ if given.any(|label| label != first) => Charset::AsciiOnly,
-            Label::AsciiCompatible(charset) => *charset,
-            Label::MultiByte => Charset::AsciiOnly,
-            Label::Utf16 => Charset::Utf8,
+            CharsetLabel::AsciiCompatible(charset) => *charset,
+            CharsetLabel::MultiByte => Charset::AsciiOnly,
+            CharsetLabel::Utf16 => Charset::Utf8,
         })
     }
 
     /// Stores disagree on whether UTF-16 applies to a whole form, to its escapes, or to nothing.
-    pub(super) fn of_form(source: &[u8], labels: &[Option<Label>]) -> Result<Charset, Unreadable> {
-        if labels.contains(&Some(Label::Utf16)) {
-            return Err(Unreadable::new("the gate reads no form in UTF-16; send UTF-8"));
+    pub(super) fn of_form(
+        source: &[u8],
+        labels: &[Option<CharsetLabel>],
+    ) -> Result<Charset, UnreadableBodyError> {
+        if labels.contains(&Some(CharsetLabel::Utf16)) {
+            return Err(UnreadableBodyError::new(
+                "the gate reads no form in UTF-16; send UTF-8",
+            ));
         }
         Charset::of(source, labels)
     }
 
     /// Decodes a selected value.
-    pub(super) fn decode(self, bytes: &[u8]) -> Result<Cow<'_, str>, Unreadable> {
+    pub(super) fn decode(self, bytes: &[u8]) -> Result<Cow<'_, str>, UnreadableBodyError> {
         let decoded = match (self, str::from_utf8(bytes)) {
             (_, Ok(text)) if self == Charset::Utf8 || text.is_ascii() => Some(Cow::Borrowed(text)),
             (Charset::Utf8, _) => {
-                return Err(Unreadable::about(
+                return Err(UnreadableBodyError::about(
                     "Content-Type names no other charset, and this text is not UTF-8:",
                     bytes,
                 ));
@@ -69,13 +74,18 @@ impl Charset {
             (Charset::AsciiOnly, _) | (_, Ok(_)) => None,
             (_, Err(_)) => bytes.iter().map(|byte| self.character(*byte)).collect(),
         };
-        decoded
-            .ok_or_else(|| Unreadable::about("with the declared charset, stores differ on the text", bytes))
+        decoded.ok_or_else(|| {
+            UnreadableBodyError::about("with the declared charset, stores differ on the text", bytes)
+        })
     }
 
     /// Decodes a name, to compare it with a selector's name. A name that can't be decoded is an error only if the
     /// selector's name is not ASCII.
-    pub(super) fn decode_name(self, bytes: &[u8], wanted_is_ascii: bool) -> Result<Cow<'_, str>, Unreadable> {
+    pub(super) fn decode_name(
+        self,
+        bytes: &[u8],
+        wanted_is_ascii: bool,
+    ) -> Result<Cow<'_, str>, UnreadableBodyError> {
         if wanted_is_ascii {
             return Ok(String::from_utf8_lossy(bytes));
         }
@@ -95,53 +105,61 @@ impl Charset {
     }
 }
 
-impl Label {
-    pub(super) fn named(name: &[u8]) -> Result<Label, Unreadable> {
+impl CharsetLabel {
+    pub(super) fn named(name: &[u8]) -> Result<CharsetLabel, UnreadableBodyError> {
         if name.eq_ignore_ascii_case(b"utf-8") {
-            return Ok(Label::AsciiCompatible(Charset::Utf8));
+            return Ok(CharsetLabel::AsciiCompatible(Charset::Utf8));
         }
         let letters = name.iter().filter(|byte| !b"-_'".contains(byte));
         let plain: String = letters
             .map(|byte| char::from(byte.to_ascii_lowercase()))
             .collect();
         Ok(match plain.as_str() {
-            "utf8" => Label::AsciiCompatible(Charset::Utf8),
-            "iso88591" | "latin1" => Label::AsciiCompatible(Charset::Latin1),
-            "windows1252" | "cp1252" => Label::AsciiCompatible(Charset::Windows1252),
-            "utf16" | "utf16le" | "utf16be" => Label::Utf16,
-            other if is_single_byte(other) => Label::AsciiCompatible(Charset::AsciiOnly),
-            other if MULTI_BYTE.split(' ').any(|known| known == other) => Label::MultiByte,
-            _ => return Err(Unreadable::about("the gate doesn't read the charset", name)),
+            "utf8" => CharsetLabel::AsciiCompatible(Charset::Utf8),
+            "iso88591" | "latin1" => CharsetLabel::AsciiCompatible(Charset::Latin1),
+            "windows1252" | "cp1252" => CharsetLabel::AsciiCompatible(Charset::Windows1252),
+            "utf16" | "utf16le" | "utf16be" => CharsetLabel::Utf16,
+            other if is_single_byte(other) => CharsetLabel::AsciiCompatible(Charset::AsciiOnly),
+            other if MULTI_BYTE.split(' ').any(|known| known == other) => CharsetLabel::MultiByte,
+            _ => {
+                return Err(UnreadableBodyError::about(
+                    "the gate doesn't read the charset",
+                    name,
+                ));
+            }
         })
     }
 
-    pub(super) fn of_mark(content: &[u8]) -> Option<Label> {
+    pub(super) fn of_bom(content: &[u8]) -> Option<CharsetLabel> {
         match content {
-            [0xef, 0xbb, 0xbf, ..] => Some(Label::AsciiCompatible(Charset::Utf8)),
-            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Some(Label::Utf16),
+            [0xef, 0xbb, 0xbf, ..] => Some(CharsetLabel::AsciiCompatible(Charset::Utf8)),
+            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Some(CharsetLabel::Utf16),
             _ => None,
         }
     }
 }
 
 /// The source without its byte order mark.
-pub(super) fn without_mark(source: &[u8]) -> &[u8] {
+pub(super) fn without_bom(source: &[u8]) -> &[u8] {
     source.strip_prefix("\u{feff}".as_bytes()).unwrap_or(source)
 }
 
 /// Converts JSON or XML in UTF-16 to UTF-8. Returns `None` if the content is not in UTF-16.
-pub(super) fn transcode_utf16(content: &[u8], label: Option<Label>) -> Result<Option<Vec<u8>>, Unreadable> {
+pub(super) fn transcode_utf16(
+    content: &[u8],
+    label: Option<CharsetLabel>,
+) -> Result<Option<Vec<u8>>, UnreadableBodyError> {
     // Both formats begin with a character of ASCII, so its zero byte shows the byte order.
     let unit_of = match content {
         [0xff, 0xfe, ..] => u16::from_le_bytes,
         [0xfe, 0xff, ..] => u16::from_be_bytes,
-        [_, 0, ..] if label == Some(Label::Utf16) => u16::from_le_bytes,
-        [0, _, ..] if label == Some(Label::Utf16) => u16::from_be_bytes,
-        [_, 0, ..] | [0, _, ..] => return Err(Unreadable::new(UNDECLARED_UTF16)),
+        [_, 0, ..] if label == Some(CharsetLabel::Utf16) => u16::from_le_bytes,
+        [0, _, ..] if label == Some(CharsetLabel::Utf16) => u16::from_be_bytes,
+        [_, 0, ..] | [0, _, ..] => return Err(UnreadableBodyError::new(UNDECLARED_UTF16)),
         _ => return Ok(None),
     };
     let (pairs, []) = content.as_chunks() else {
-        return Err(Unreadable::new(
+        return Err(UnreadableBodyError::new(
             "the body ends in the middle of a character of UTF-16",
         ));
     };

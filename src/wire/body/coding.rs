@@ -6,14 +6,14 @@ use flate2::bufread::{GzDecoder, ZlibDecoder};
 use httparse::Header;
 
 use super::headers;
-use super::unreadable::Unreadable;
+use super::unreadable::UnreadableBodyError;
 
 /// Returns `None` if the body isn't compressed.
 pub(super) fn inflate(
     bytes: &[u8],
     fields: &[Header<'_>],
     bytes_max: usize,
-) -> Result<Option<Vec<u8>>, Unreadable> {
+) -> Result<Option<Vec<u8>>, UnreadableBodyError> {
     if bytes.is_empty() {
         return Ok(None);
     }
@@ -27,7 +27,7 @@ pub(super) fn inflate(
     } else if is("deflate") {
         read_bounded(ZlibDecoder::new(&mut rest), bytes_max)?
     } else {
-        return Err(Unreadable::about(
+        return Err(UnreadableBodyError::about(
             "the gate reads gzip and deflate, but not the Content-Encoding",
             coding,
         ));
@@ -35,26 +35,26 @@ pub(super) fn inflate(
     // This includes a second member of gzip, which only some stores read.
     if !rest.is_empty() {
         let end = bytes.len() - rest.len();
-        return Err(Unreadable::new(format_args!(
+        return Err(UnreadableBodyError::new(format_args!(
             "the body goes on after its compressed data, at byte {end}"
         )));
     }
     Ok(Some(inflated))
 }
 
-fn read_bounded(decoder: impl Read, bytes_max: usize) -> Result<Vec<u8>, Unreadable> {
+fn read_bounded(decoder: impl Read, bytes_max: usize) -> Result<Vec<u8>, UnreadableBodyError> {
     let mut inflated = Vec::new();
     let result = decoder
         .take((bytes_max as u64).saturating_add(1))
         .read_to_end(&mut inflated);
     if inflated.len() > bytes_max {
-        return Err(Unreadable::too_large(format_args!(
+        return Err(UnreadableBodyError::too_large(format_args!(
             "the body has more than {bytes_max} bytes after decompression"
         )));
     }
     match result {
         Ok(_) => Ok(inflated),
-        Err(error) => Err(Unreadable::new(format_args!(
+        Err(error) => Err(UnreadableBodyError::new(format_args!(
             "the body can't be decompressed: {error}"
         ))),
     }

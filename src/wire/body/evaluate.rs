@@ -8,17 +8,17 @@ use std::borrow::Cow;
 use smallvec::{SmallVec, smallvec};
 
 use super::charset::is_same_ignoring_case;
-use super::field_name::{FieldName, Relation};
-use super::selector::Step;
-use super::tree::{Content, NodeId, ROOT, Tree};
-use super::unreadable::Unreadable;
+use super::field_name::{FormFieldName, NameRelation};
+use super::selector::SelectorStep;
+use super::tree::{BodyNodeId, BodyTree, NodeContent, ROOT};
+use super::unreadable::UnreadableBodyError;
 use super::{form, json, xml};
 
 /// How many values one selector may select.
 pub(crate) const VALUES_MAX: usize = 10_000;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Value<'a> {
+pub(crate) enum BodyValue<'a> {
     /// A string of JSON, the trimmed text of an XML element, an attribute, or a field of a form.
     Text(Cow<'a, str>),
     /// A number of JSON, exactly as it is written.
@@ -32,79 +32,84 @@ pub(crate) enum Value<'a> {
     Absent,
 }
 
-pub(super) struct Evaluator<'t, 's> {
-    tree: &'t Tree,
+pub(super) struct SelectorEvaluator<'t, 's> {
+    tree: &'t BodyTree,
     source: &'s [u8],
 }
 
 /// Where the steps have led so far.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Cursor {
-    At(NodeId),
+enum TreeCursor {
+    At(BodyNodeId),
     /// This field of a form names something inside the selected field.
-    Inside(NodeId),
+    Inside(BodyNodeId),
     /// The path has ended early, at this node.
-    Absent(NodeId),
+    Absent(BodyNodeId),
 }
 
-type Cursors = SmallVec<[Cursor; 8]>;
+type TreeCursors = SmallVec<[TreeCursor; 8]>;
 
-impl<'t, 's> Evaluator<'t, 's> {
-    pub(super) fn new(tree: &'t Tree, source: &'s [u8]) -> Evaluator<'t, 's> {
-        Evaluator { tree, source }
+impl<'t, 's> SelectorEvaluator<'t, 's> {
+    pub(super) fn new(tree: &'t BodyTree, source: &'s [u8]) -> SelectorEvaluator<'t, 's> {
+        SelectorEvaluator { tree, source }
     }
 
-    pub(super) fn select(&self, steps: &[Step]) -> Result<Vec<Value<'s>>, Unreadable> {
+    pub(super) fn select(&self, steps: &[SelectorStep]) -> Result<Vec<BodyValue<'s>>, UnreadableBodyError> {
         if self.is_single_call(steps) {
             return Ok(Vec::new());
         }
         let cursors = self.walk(steps)?;
         if cursors.len() > VALUES_MAX {
-            return Err(Unreadable::new(format_args!(
+            return Err(UnreadableBodyError::new(format_args!(
                 "there are more than {VALUES_MAX} values"
             )));
         }
-        let value = |cursor: &Cursor| match *cursor {
-            Cursor::At(id) => self.value(id),
-            Cursor::Inside(_) => Ok(Value::Nested),
-            Cursor::Absent(_) => Ok(Value::Absent),
+        let value = |cursor: &TreeCursor| match *cursor {
+            TreeCursor::At(id) => self.value(id),
+            TreeCursor::Inside(_) => Ok(BodyValue::Nested),
+            TreeCursor::Absent(_) => Ok(BodyValue::Absent),
         };
         cursors.iter().map(value).collect()
     }
 
-    fn walk(&self, steps: &[Step]) -> Result<Cursors, Unreadable> {
-        let mut cursors: Cursors = smallvec![Cursor::At(ROOT)];
+    fn walk(&self, steps: &[SelectorStep]) -> Result<TreeCursors, UnreadableBodyError> {
+        let mut cursors: TreeCursors = smallvec![TreeCursor::At(ROOT)];
         for (position, step) in steps.iter().enumerate() {
             let before = &steps[..position];
             let mut next = self.advance(&cursors, step)?;
-            if matches!(step, Step::Element { .. } | Step::Attribute(_)) {
-                if position + 1 == steps.len() && before.last() != Some(&Step::Descend) {
+            if matches!(step, SelectorStep::Element { .. } | SelectorStep::Attribute(_)) {
+                if position + 1 == steps.len() && before.last() != Some(&SelectorStep::Descend) {
                     self.add_lacking_siblings(&cursors, step, &mut next)?;
                 }
                 // After `//`, one element can be inside another. Their children are then out of order.
                 next.sort_unstable_by_key(|cursor| cursor.node());
             }
             // If no document has the path, the body is no batch with gaps. It just lacks the field.
-            if !before.contains(&Step::Each) && next.iter().all(|cursor| matches!(cursor, Cursor::Absent(_)))
+            if !before.contains(&SelectorStep::Each)
+                && next.iter().all(|cursor| matches!(cursor, TreeCursor::Absent(_)))
             {
-                return Ok(Cursors::new());
+                return Ok(TreeCursors::new());
             }
             cursors = next;
         }
         Ok(cursors)
     }
 
-    fn advance(&self, cursors: &[Cursor], step: &Step) -> Result<Cursors, Unreadable> {
-        let mut next = Cursors::new();
+    fn advance(
+        &self,
+        cursors: &[TreeCursor],
+        step: &SelectorStep,
+    ) -> Result<TreeCursors, UnreadableBodyError> {
+        let mut next = TreeCursors::new();
         let mut descended_to = ROOT;
         for &cursor in cursors {
             match cursor {
                 // An earlier node has brought this one and its descendants.
-                Cursor::At(id) if id < descended_to => {}
-                Cursor::At(id) => self.follow(id, step, &mut next)?,
-                Cursor::Inside(_) | Cursor::Absent(_) => next.push(cursor),
+                TreeCursor::At(id) if id < descended_to => {}
+                TreeCursor::At(id) => self.follow(id, step, &mut next)?,
+                TreeCursor::Inside(_) | TreeCursor::Absent(_) => next.push(cursor),
             }
-            if *step == Step::Descend {
+            if *step == SelectorStep::Descend {
                 descended_to = descended_to.max(self.tree.end(cursor.node()));
             }
         }
@@ -112,69 +117,78 @@ impl<'t, 's> Evaluator<'t, 's> {
     }
 
     /// Adds the nodes to which the step leads from `id`.
-    fn follow(&self, id: NodeId, step: &Step, next: &mut Cursors) -> Result<(), Unreadable> {
-        let or_absent = |child: Option<NodeId>| child.map_or(Cursor::Absent(id), Cursor::At);
+    fn follow(
+        &self,
+        id: BodyNodeId,
+        step: &SelectorStep,
+        next: &mut TreeCursors,
+    ) -> Result<(), UnreadableBodyError> {
+        let or_absent = |child: Option<BodyNodeId>| child.map_or(TreeCursor::Absent(id), TreeCursor::At);
         match step {
-            Step::Documents => next.extend(self.tree.children(id).map(Cursor::At)),
-            Step::Key(key) => next.push(or_absent(self.member(id, key)?)),
-            Step::Index(index) => next.push(or_absent(self.item(id, *index)?)),
-            Step::Each => self.items(id, next)?,
-            Step::Descend => {
+            SelectorStep::Documents => next.extend(self.tree.children(id).map(TreeCursor::At)),
+            SelectorStep::Key(key) => next.push(or_absent(self.member(id, key)?)),
+            SelectorStep::Index(index) => next.push(or_absent(self.item(id, *index)?)),
+            SelectorStep::Each => self.items(id, next)?,
+            SelectorStep::Descend => {
                 let below = (id..self.tree.end(id)).filter(|node| *node == id || self.tree.is_element(*node));
-                next.extend(below.map(Cursor::At));
+                next.extend(below.map(TreeCursor::At));
             }
-            Step::Element { name, index } => self.elements(id, name.as_deref(), *index, next)?,
-            Step::Attribute(name) => self.attributes(id, name, next)?,
-            Step::Field(name) => self.fields(id, name, next)?,
+            SelectorStep::Element { name, index } => self.elements(id, name.as_deref(), *index, next)?,
+            SelectorStep::Attribute(name) => self.attributes(id, name, next)?,
+            SelectorStep::Field(name) => self.fields(id, name, next)?,
         }
         Ok(())
     }
 
-    fn value(&self, id: NodeId) -> Result<Value<'s>, Unreadable> {
+    fn value(&self, id: BodyNodeId) -> Result<BodyValue<'s>, UnreadableBodyError> {
         let charset = self.tree.charset;
         let content = self.tree.node(id).content;
         Ok(match content {
-            Content::List { .. } | Content::Object { .. } | Content::File => Value::Nested,
-            Content::String(span) => {
+            NodeContent::List { .. } | NodeContent::Object { .. } | NodeContent::File => BodyValue::Nested,
+            NodeContent::String(span) => {
                 let text = json::unescape(charset.decode(span.of(self.source))?);
-                Value::Text(text.ok_or_else(|| Unreadable::new("the string has a lone surrogate"))?)
+                BodyValue::Text(
+                    text.ok_or_else(|| UnreadableBodyError::new("the string has a lone surrogate"))?,
+                )
             }
-            Content::Number(span) => Value::Number(charset.decode(span.of(self.source))?),
-            Content::Bool(value) => Value::Bool(value),
-            Content::Null => Value::Null,
-            Content::Element { .. } => self.element_value(id)?,
-            Content::Attribute(_) | Content::Text(_) | Content::CData(_) => {
-                Value::Text(xml::decode(content, self.source, charset)?)
+            NodeContent::Number(span) => BodyValue::Number(charset.decode(span.of(self.source))?),
+            NodeContent::Bool(value) => BodyValue::Bool(value),
+            NodeContent::Null => BodyValue::Null,
+            NodeContent::Element { .. } => self.element_value(id)?,
+            NodeContent::Attribute(_) | NodeContent::Text(_) | NodeContent::CData(_) => {
+                BodyValue::Text(xml::decode(content, self.source, charset)?)
             }
-            Content::Field { value, plus_is_space } => {
-                Value::Text(form::decode(value.of(self.source), plus_is_space, charset)?)
+            NodeContent::Field { value, plus_is_space } => {
+                BodyValue::Text(form::decode(value.of(self.source), plus_is_space, charset)?)
             }
-            Content::Part { value, charset } => Value::Text(charset.decode(value.of(self.source))?),
-            Content::FieldBesideSemicolon { .. } => return Err(Unreadable::new(BESIDE_SEMICOLON)),
-            Content::EncodedPart => return Err(Unreadable::new(ENCODED_PART)),
+            NodeContent::Part { value, charset } => BodyValue::Text(charset.decode(value.of(self.source))?),
+            NodeContent::FieldBesideSemicolon { .. } => {
+                return Err(UnreadableBodyError::new(BESIDE_SEMICOLON));
+            }
+            NodeContent::EncodedPart => return Err(UnreadableBodyError::new(ENCODED_PART)),
         })
     }
 
     /// The name of a node, as it is written.
-    fn name(&self, id: NodeId) -> &'s [u8] {
+    fn name(&self, id: BodyNodeId) -> &'s [u8] {
         self.tree.node(id).name.of(self.source)
     }
 }
 
 /// JSON.
-impl Evaluator<'_, '_> {
-    fn member(&self, id: NodeId, key: &str) -> Result<Option<NodeId>, Unreadable> {
+impl SelectorEvaluator<'_, '_> {
+    fn member(&self, id: BodyNodeId, key: &str) -> Result<Option<BodyNodeId>, UnreadableBodyError> {
         match self.tree.node(id).content {
-            Content::Object { .. } => {}
-            Content::List { .. } if key.parse::<usize>().is_ok() => {
-                return Err(Unreadable::new(LIST_AS_OBJECT));
+            NodeContent::Object { .. } => {}
+            NodeContent::List { .. } if key.parse::<usize>().is_ok() => {
+                return Err(UnreadableBodyError::new(LIST_AS_OBJECT));
             }
             _ => return Ok(None),
         }
         let mut found = None;
         for child in self.tree.children(id) {
             if self.has_key(child, key)? && found.replace(child).is_some() {
-                return Err(Unreadable::about(
+                return Err(UnreadableBodyError::about(
                     "an object has this key twice:",
                     self.name(child),
                 ));
@@ -183,7 +197,7 @@ impl Evaluator<'_, '_> {
         Ok(found)
     }
 
-    fn has_key(&self, id: NodeId, key: &str) -> Result<bool, Unreadable> {
+    fn has_key(&self, id: BodyNodeId, key: &str) -> Result<bool, UnreadableBodyError> {
         let written = self.name(id);
         if written == key.as_bytes() && written.iter().all(is_literal) {
             return Ok(true);
@@ -193,16 +207,18 @@ impl Evaluator<'_, '_> {
         }
         match json::unescape(self.tree.charset.decode_name(written, key.is_ascii())?) {
             Some(name) if name == key => Ok(true),
-            Some(name) if is_same_ignoring_case(&name, key) => Err(Unreadable::about(SIMILAR_KEY, written)),
+            Some(name) if is_same_ignoring_case(&name, key) => {
+                Err(UnreadableBodyError::about(SIMILAR_KEY, written))
+            }
             _ => Ok(false),
         }
     }
 
-    fn item(&self, id: NodeId, index: usize) -> Result<Option<NodeId>, Unreadable> {
+    fn item(&self, id: BodyNodeId, index: usize) -> Result<Option<BodyNodeId>, UnreadableBodyError> {
         match self.tree.node(id).content {
-            Content::List { .. } => Ok(self.tree.children(id).nth(index)),
-            Content::Object { .. } if self.member(id, &index.to_string())?.is_some() => {
-                Err(Unreadable::new(NO_LIST))
+            NodeContent::List { .. } => Ok(self.tree.children(id).nth(index)),
+            NodeContent::Object { .. } if self.member(id, &index.to_string())?.is_some() => {
+                Err(UnreadableBodyError::new(NO_LIST))
             }
             _ => Ok(None),
         }
@@ -210,40 +226,47 @@ impl Evaluator<'_, '_> {
 
     /// Whether `$[*].name` meets an object that is no list of objects for any store. Many APIs take one call or a list of
     /// calls at one URL, and another selector is for the single call.
-    fn is_single_call(&self, steps: &[Step]) -> bool {
-        let is_object = |id: NodeId| matches!(self.tree.node(id).content, Content::Object { .. });
-        let is_call = |id: NodeId| is_object(id) && !self.tree.children(id).all(is_object);
-        matches!(steps, [Step::Documents, Step::Each, Step::Key(_), ..])
-            && self.tree.children(ROOT).all(is_call)
+    fn is_single_call(&self, steps: &[SelectorStep]) -> bool {
+        let is_object = |id: BodyNodeId| matches!(self.tree.node(id).content, NodeContent::Object { .. });
+        let is_call = |id: BodyNodeId| is_object(id) && !self.tree.children(id).all(is_object);
+        matches!(
+            steps,
+            [
+                SelectorStep::Documents,
+                SelectorStep::Each,
+                SelectorStep::Key(_),
+                ..
+            ]
+        ) && self.tree.children(ROOT).all(is_call)
     }
 
     /// PHP goes through an object as through a list, and Jackson can take a single value for a list.
-    fn items(&self, id: NodeId, next: &mut Cursors) -> Result<(), Unreadable> {
+    fn items(&self, id: BodyNodeId, next: &mut TreeCursors) -> Result<(), UnreadableBodyError> {
         match self.tree.node(id).content {
-            Content::List { .. } => next.extend(self.tree.children(id).map(Cursor::At)),
-            Content::Null => next.push(Cursor::Absent(id)),
-            _ => return Err(Unreadable::new(NO_LIST)),
+            NodeContent::List { .. } => next.extend(self.tree.children(id).map(TreeCursor::At)),
+            NodeContent::Null => next.push(TreeCursor::Absent(id)),
+            _ => return Err(UnreadableBodyError::new(NO_LIST)),
         }
         Ok(())
     }
 }
 
 /// XML.
-impl<'s> Evaluator<'_, 's> {
+impl<'s> SelectorEvaluator<'_, 's> {
     fn elements(
         &self,
-        id: NodeId,
+        id: BodyNodeId,
         name: Option<&str>,
         index: Option<usize>,
-        next: &mut Cursors,
-    ) -> Result<(), Unreadable> {
+        next: &mut TreeCursors,
+    ) -> Result<(), UnreadableBodyError> {
         let mut count = 0;
         for child in self.child_elements(id) {
             if name.map_or(Ok(true), |name| self.has_name(child, name))? {
                 next.extend(
                     index
                         .is_none_or(|index| index == count)
-                        .then_some(Cursor::At(child)),
+                        .then_some(TreeCursor::At(child)),
                 );
                 count += 1;
             }
@@ -251,17 +274,23 @@ impl<'s> Evaluator<'_, 's> {
         Ok(())
     }
 
-    fn attributes(&self, id: NodeId, name: &str, next: &mut Cursors) -> Result<(), Unreadable> {
-        let is_attribute = |child: &NodeId| matches!(self.tree.node(*child).content, Content::Attribute(_));
+    fn attributes(
+        &self,
+        id: BodyNodeId,
+        name: &str,
+        next: &mut TreeCursors,
+    ) -> Result<(), UnreadableBodyError> {
+        let is_attribute =
+            |child: &BodyNodeId| matches!(self.tree.node(*child).content, NodeContent::Attribute(_));
         for child in self.tree.children(id).take_while(is_attribute) {
             if self.has_name(child, name)? {
-                next.push(Cursor::At(child));
+                next.push(TreeCursor::At(child));
             }
         }
         Ok(())
     }
 
-    fn has_name(&self, id: NodeId, name: &str) -> Result<bool, Unreadable> {
+    fn has_name(&self, id: BodyNodeId, name: &str) -> Result<bool, UnreadableBodyError> {
         if name.is_ascii() {
             return Ok(self.name(id) == name.as_bytes());
         }
@@ -271,12 +300,12 @@ impl<'s> Evaluator<'_, 's> {
     /// Adds each of the elements from which the step leads nowhere, if it leads somewhere from a sibling.
     fn add_lacking_siblings(
         &self,
-        elements: &[Cursor],
-        step: &Step,
-        next: &mut Cursors,
-    ) -> Result<(), Unreadable> {
+        elements: &[TreeCursor],
+        step: &SelectorStep,
+        next: &mut TreeCursors,
+    ) -> Result<(), UnreadableBodyError> {
         let mut lacking = Vec::new();
-        let mut parents = SmallVec::<[Option<NodeId>; 4]>::new();
+        let mut parents = SmallVec::<[Option<BodyNodeId>; 4]>::new();
         for element in elements {
             if self.advance(&[*element], step)?.is_empty() {
                 lacking.push(element.node());
@@ -286,34 +315,34 @@ impl<'s> Evaluator<'_, 's> {
         }
         parents.sort_unstable();
         lacking.retain(|id| parents.binary_search(&self.tree.parent(*id)).is_ok());
-        next.extend(lacking.into_iter().map(Cursor::Absent));
+        next.extend(lacking.into_iter().map(TreeCursor::Absent));
         Ok(())
     }
 
-    fn element_value(&self, id: NodeId) -> Result<Value<'s>, Unreadable> {
+    fn element_value(&self, id: BodyNodeId) -> Result<BodyValue<'s>, UnreadableBodyError> {
         let mut children = self.child_elements(id);
         match (children.next(), children.next()) {
-            (None, _) => self.own_text(id).map(Value::Text),
+            (None, _) => self.own_text(id).map(BodyValue::Text),
             (Some(only), None) if self.is_rpc_scalar(id, only) && self.own_text(id)?.is_empty() => {
                 self.element_value(only)
             }
-            _ => Ok(Value::Nested),
+            _ => Ok(BodyValue::Nested),
         }
     }
 
     /// In XML-RPC, `<value><int>7</int></value>` and `<value>7</value>` are the same to a store. No selector could
     /// take both if the first were nested.
-    fn is_rpc_scalar(&self, id: NodeId, child: NodeId) -> bool {
+    fn is_rpc_scalar(&self, id: BodyNodeId, child: BodyNodeId) -> bool {
         self.name(ROOT + 1) == b"methodCall"
             && self.name(id) == b"value"
             && matches!(self.name(child), b"int" | b"i4" | b"i8" | b"string")
     }
 
     /// The pieces of text directly in an element, joined and trimmed.
-    fn own_text(&self, id: NodeId) -> Result<Cow<'s, str>, Unreadable> {
+    fn own_text(&self, id: BodyNodeId) -> Result<Cow<'s, str>, UnreadableBodyError> {
         let mut text = Cow::Borrowed("");
         for child in self.tree.children(id) {
-            if let content @ (Content::Text(_) | Content::CData(_)) = self.tree.node(child).content {
+            if let content @ (NodeContent::Text(_) | NodeContent::CData(_)) = self.tree.node(child).content {
                 text += xml::decode(content, self.source, self.tree.charset)?;
             }
         }
@@ -323,7 +352,7 @@ impl<'s> Evaluator<'_, 's> {
         })
     }
 
-    fn child_elements(&self, id: NodeId) -> impl Iterator<Item = NodeId> {
+    fn child_elements(&self, id: BodyNodeId) -> impl Iterator<Item = BodyNodeId> {
         self.tree
             .children(id)
             .filter(|child| self.tree.is_element(*child))
@@ -331,25 +360,32 @@ impl<'s> Evaluator<'_, 's> {
 }
 
 /// Forms.
-impl Evaluator<'_, '_> {
-    fn fields(&self, id: NodeId, wanted: &FieldName, next: &mut Cursors) -> Result<(), Unreadable> {
+impl SelectorEvaluator<'_, '_> {
+    fn fields(
+        &self,
+        id: BodyNodeId,
+        wanted: &FormFieldName,
+        next: &mut TreeCursors,
+    ) -> Result<(), UnreadableBodyError> {
         for child in self.tree.children(id) {
             match self.relation(child, wanted)? {
-                Relation::Same => next.push(Cursor::At(child)),
-                Relation::Inside => next.push(Cursor::Inside(child)),
-                Relation::Similar => return Err(Unreadable::about(SIMILAR_FIELD, self.name(child))),
-                Relation::Other => {}
+                NameRelation::Same => next.push(TreeCursor::At(child)),
+                NameRelation::Inside => next.push(TreeCursor::Inside(child)),
+                NameRelation::Similar => {
+                    return Err(UnreadableBodyError::about(SIMILAR_FIELD, self.name(child)));
+                }
+                NameRelation::Other => {}
             }
         }
         Ok(())
     }
 
-    fn relation(&self, id: NodeId, wanted: &FieldName) -> Result<Relation, Unreadable> {
+    fn relation(&self, id: BodyNodeId, wanted: &FormFieldName) -> Result<NameRelation, UnreadableBodyError> {
         let written = self.name(id);
         let relation =
             |name: &[u8]| Ok(wanted.relation(&self.tree.charset.decode_name(name, wanted.is_ascii())?));
-        if let Content::Field { plus_is_space, .. } | Content::FieldBesideSemicolon { plus_is_space } =
-            self.tree.node(id).content
+        if let NodeContent::Field { plus_is_space, .. }
+        | NodeContent::FieldBesideSemicolon { plus_is_space } = self.tree.node(id).content
         {
             return relation(&form::unescape(written, plus_is_space));
         }
@@ -359,17 +395,17 @@ impl Evaluator<'_, '_> {
             unescaped.to_mut().retain(|byte| *byte != b'\\');
         }
         match relation(written)? {
-            Relation::Other if unescaped != written && relation(&unescaped)? != Relation::Other => {
-                Ok(Relation::Similar)
+            NameRelation::Other if unescaped != written && relation(&unescaped)? != NameRelation::Other => {
+                Ok(NameRelation::Similar)
             }
             as_written => Ok(as_written),
         }
     }
 }
 
-impl Cursor {
-    fn node(self) -> NodeId {
-        let (Cursor::At(id) | Cursor::Inside(id) | Cursor::Absent(id)) = self;
+impl TreeCursor {
+    fn node(self) -> BodyNodeId {
+        let (TreeCursor::At(id) | TreeCursor::Inside(id) | TreeCursor::Absent(id)) = self;
         id
     }
 }

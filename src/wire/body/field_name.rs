@@ -9,16 +9,16 @@ use super::charset::{fold_case, is_same_ignoring_case};
 
 /// The name in a selector.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct FieldName {
-    /// There is at least one. None is empty or numeric, unless the name is [`FieldName::literal`].
+pub(super) struct FormFieldName {
+    /// There is at least one. None is empty or numeric, unless the name is [`FormFieldName::literal`].
     parts: Vec<String>,
     /// The positions of the parts that follow a `[]`.
     after_list: Vec<usize>,
 }
 
-/// How the name of a field in a request relates to a [`FieldName`].
+/// How the name of a field in a request relates to a [`FormFieldName`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Relation {
+pub(super) enum NameRelation {
     Same,
     /// It names something inside the field, as `id[x]` does.
     Inside,
@@ -27,10 +27,10 @@ pub(super) enum Relation {
     Other,
 }
 
-impl FieldName {
+impl FormFieldName {
     /// # Errors
     /// The text says what is wrong, and how to write the name.
-    pub(super) fn parse(text: &str) -> Result<FieldName, &'static str> {
+    pub(super) fn parse(text: &str) -> Result<FormFieldName, &'static str> {
         check_spelling(text)?;
         let parts: Vec<String> = named_parts(text).map(str::to_owned).collect();
         if parts.is_empty() {
@@ -42,12 +42,12 @@ impl FieldName {
         let after_list = lists
             .filter(|position| (1..parts.len()).contains(position))
             .collect();
-        Ok(FieldName { parts, after_list })
+        Ok(FormFieldName { parts, after_list })
     }
 
     /// The name of one part, whatever characters it has.
-    pub(super) fn literal(name: &str) -> FieldName {
-        FieldName {
+    pub(super) fn literal(name: &str) -> FormFieldName {
+        FormFieldName {
             parts: vec![name.to_owned()],
             after_list: Vec::new(),
         }
@@ -58,19 +58,19 @@ impl FieldName {
     }
 
     /// `name` has no escapes any more.
-    pub(super) fn relation(&self, name: &str) -> Relation {
+    pub(super) fn relation(&self, name: &str) -> NameRelation {
         if !self.has_same_initial(name) {
-            return Relation::Other;
+            return NameRelation::Other;
         }
         let mut parts = named_parts(name);
         if self.wanted().all(|wanted| parts.next() == Some(wanted)) {
-            return parts.next().map_or(Relation::Same, |_| Relation::Inside);
+            return parts.next().map_or(NameRelation::Same, |_| NameRelation::Inside);
         }
         if self.is_similar_with_dots(name) || self.is_similar_in_php(name) || self.is_similar_with_keys(name)
         {
-            return Relation::Similar;
+            return NameRelation::Similar;
         }
-        Relation::Other
+        NameRelation::Other
     }
 
     /// All spellings have the same first letter. This test is fast, and most names fail it.

@@ -6,26 +6,30 @@ use std::borrow::Cow;
 use percent_encoding::percent_decode;
 
 use super::charset::{self, Charset};
-use super::tree::{Content, ROOT, Span, Tree};
-use super::unreadable::Unreadable;
+use super::tree::{BodySpan, BodyTree, NodeContent, ROOT};
+use super::unreadable::UnreadableBodyError;
 
-pub(super) fn read(source: &[u8], charset: Charset, plus_is_space: bool) -> Result<Tree, Unreadable> {
-    let mut tree = Tree::new(source, charset)?;
-    for pair in split(charset::without_mark(source), b'&') {
+pub(super) fn read(
+    source: &[u8],
+    charset: Charset,
+    plus_is_space: bool,
+) -> Result<BodyTree, UnreadableBodyError> {
+    let mut tree = BodyTree::new(source, charset)?;
+    for pair in split(charset::without_bom(source), b'&') {
         let (name, value) = split_pair(pair);
         if !pair.contains(&b';') {
-            let value = Span::locate(value, source);
+            let value = BodySpan::locate(value, source);
             tree.push(
-                Span::locate(name, source),
-                Content::Field { value, plus_is_space },
+                BodySpan::locate(name, source),
+                NodeContent::Field { value, plus_is_space },
             );
             continue;
         }
         // Some stores also split at a semicolon, so the pair has the names of both readings.
         for name in split(pair, b';').map(|piece| split_pair(piece).0).chain([name]) {
             tree.push(
-                Span::locate(name, source),
-                Content::FieldBesideSemicolon { plus_is_space },
+                BodySpan::locate(name, source),
+                NodeContent::FieldBesideSemicolon { plus_is_space },
             );
         }
     }
@@ -36,7 +40,7 @@ pub(super) fn read(source: &[u8], charset: Charset, plus_is_space: bool) -> Resu
 /// Whether the body begins like JSON or XML, also with a comment or in UTF-16. `[id]=7` doesn't, because JSON has a `=`
 /// only in a string.
 pub(super) fn begins_like_a_document(source: &[u8]) -> bool {
-    match charset::without_mark(source).trim_ascii_start() {
+    match charset::without_bom(source).trim_ascii_start() {
         [b'{' | b'<' | 0, ..] | [b'/', b'*' | b'/', ..] => true,
         [b'[', rest @ ..] => rest.iter().find(|byte| b"=\"".contains(byte)) != Some(&b'='),
         _ => false,
@@ -48,10 +52,13 @@ pub(super) fn decode(
     value: &[u8],
     plus_is_space: bool,
     charset: Charset,
-) -> Result<Cow<'_, str>, Unreadable> {
+) -> Result<Cow<'_, str>, UnreadableBodyError> {
     let is_hex = |at: usize| value.get(at).is_some_and(u8::is_ascii_hexdigit);
     if !memchr::memchr_iter(b'%', value).all(|at| is_hex(at + 1) && is_hex(at + 2)) {
-        return Err(Unreadable::about("a % lacks its two hex digits in", value));
+        return Err(UnreadableBodyError::about(
+            "a % lacks its two hex digits in",
+            value,
+        ));
     }
     match unescape(value, plus_is_space) {
         Cow::Borrowed(bytes) => charset.decode(bytes),

@@ -4,7 +4,7 @@ use std::iter;
 
 use httparse::Header;
 
-use super::unreadable::Unreadable;
+use super::unreadable::UnreadableBodyError;
 
 /// The value of a `Content-Type`. It is empty if the field is missing.
 pub(super) struct ContentType<'a>(pub(super) &'a [u8]);
@@ -18,7 +18,7 @@ pub(super) enum MediaKind {
 }
 
 /// `name=value` or `name="value"` after a `;`.
-pub(super) struct Parameter<'a> {
+pub(super) struct HeaderParameter<'a> {
     pub(super) name: &'a [u8],
     /// Without its quotes, but with its backslashes.
     pub(super) value: &'a [u8],
@@ -27,7 +27,7 @@ pub(super) struct Parameter<'a> {
 }
 
 impl<'a> ContentType<'a> {
-    pub(super) fn of(fields: &[Header<'a>]) -> Result<ContentType<'a>, Unreadable> {
+    pub(super) fn of(fields: &[Header<'a>]) -> Result<ContentType<'a>, UnreadableBodyError> {
         single(fields, "Content-Type").map(ContentType)
     }
 
@@ -56,17 +56,19 @@ impl<'a> ContentType<'a> {
         start.is_some_and(|start| start.eq_ignore_ascii_case(b"multipart/"))
     }
 
-    pub(super) fn charset(&self) -> Result<Option<&'a [u8]>, Unreadable> {
+    pub(super) fn charset(&self) -> Result<Option<&'a [u8]>, UnreadableBodyError> {
         let charsets = parameters(self.0).filter(|parameter| parameter.is("charset"));
         let mut names = charsets.map(|parameter| parameter.value);
         let first = names.next().unwrap_or_default();
         if names.any(|name| !name.eq_ignore_ascii_case(first)) {
-            return Err(Unreadable::new("the Content-Type has two different charsets"));
+            return Err(UnreadableBodyError::new(
+                "the Content-Type has two different charsets",
+            ));
         }
         Ok(Some(first).filter(|name| !name.is_empty()))
     }
 
-    pub(super) fn boundary(&self) -> Result<&'a [u8], Unreadable> {
+    pub(super) fn boundary(&self) -> Result<&'a [u8], UnreadableBodyError> {
         // PHP looks for this word anywhere in the field.
         let has_word = |text| count_ignoring_case(text, "boundary") > 0;
         let mut candidates = parameters(self.0).filter(|found| has_word(found.name) || has_word(found.value));
@@ -76,7 +78,7 @@ impl<'a> ContentType<'a> {
             {
                 Ok(only.value)
             }
-            _ => Err(Unreadable::new(
+            _ => Err(UnreadableBodyError::new(
                 "the Content-Type of a multipart form needs exactly one plain boundary",
             )),
         }
@@ -89,21 +91,21 @@ impl MediaKind {
     }
 }
 
-impl Parameter<'_> {
+impl HeaderParameter<'_> {
     pub(super) fn is(&self, name: &str) -> bool {
         self.name.eq_ignore_ascii_case(name.as_bytes())
     }
 }
 
 /// The value of a field that may be repeated only with the same value. It is empty if the field is missing.
-pub(super) fn single<'a>(fields: &[Header<'a>], name: &str) -> Result<&'a [u8], Unreadable> {
+pub(super) fn single<'a>(fields: &[Header<'a>], name: &str) -> Result<&'a [u8], UnreadableBodyError> {
     let named = fields
         .iter()
         .filter(|field| field.name.eq_ignore_ascii_case(name));
     let mut values = named.map(|field| field.value.trim_ascii());
     let first = values.next().unwrap_or_default();
     if values.any(|value| value != first) {
-        return Err(Unreadable::new(format_args!(
+        return Err(UnreadableBodyError::new(format_args!(
             "{name} is sent twice, with different values"
         )));
     }
@@ -111,7 +113,7 @@ pub(super) fn single<'a>(fields: &[Header<'a>], name: &str) -> Result<&'a [u8], 
 }
 
 /// The parameters in the value of a field.
-pub(super) fn parameters(field: &[u8]) -> impl Iterator<Item = Parameter<'_>> {
+pub(super) fn parameters(field: &[u8]) -> impl Iterator<Item = HeaderParameter<'_>> {
     let mut rest = split_before(field, b";").1;
     iter::from_fn(move || {
         let (name, after_name) = split_before(rest.strip_prefix(b";")?, b"=;");
@@ -123,7 +125,7 @@ pub(super) fn parameters(field: &[u8]) -> impl Iterator<Item = Parameter<'_>> {
         let (unquoted, after_value) = split_before(quoted.map_or(text, |(_, after)| after), b";");
         let unquoted = unquoted.trim_ascii();
         rest = after_value;
-        Some(Parameter {
+        Some(HeaderParameter {
             name: name.trim_ascii(),
             value: quoted.map_or(unquoted, |(value, _)| value),
             has_clear_end: match quoted {

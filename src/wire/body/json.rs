@@ -6,18 +6,18 @@
 use std::borrow::Cow;
 
 use super::charset::{self, Charset};
-use super::tree::{Content, DEPTH_MAX, ROOT, Span, Tree};
-use super::unreadable::Unreadable;
+use super::tree::{BodySpan, BodyTree, DEPTH_MAX, NodeContent, ROOT};
+use super::unreadable::UnreadableBodyError;
 
-pub(super) fn read(source: &[u8], charset: Charset) -> Result<Tree, Unreadable> {
+pub(super) fn read(source: &[u8], charset: Charset) -> Result<BodyTree, UnreadableBodyError> {
     let mut reader = JsonReader {
         source,
-        at: source.len() - charset::without_mark(source).len(),
-        tree: Tree::new(source, charset)?,
+        at: source.len() - charset::without_bom(source).len(),
+        tree: BodyTree::new(source, charset)?,
     };
     match reader.documents() {
         Ok(()) => Ok(reader.tree),
-        Err(defect) => Err(defect.explain().at_offset(source, reader.at)),
+        Err(error) => Err(error.explain().at_offset(source, reader.at)),
     }
 }
 
@@ -34,11 +34,11 @@ struct JsonReader<'s> {
     source: &'s [u8],
     /// The next byte. After an error, it is the place of the defect.
     at: usize,
-    tree: Tree,
+    tree: BodyTree,
 }
 
 #[derive(Clone, Copy)]
-enum Defect {
+enum JsonSyntaxError {
     Value,
     Key,
     Colon,
@@ -51,39 +51,45 @@ enum Defect {
 }
 
 impl JsonReader<'_> {
-    fn documents(&mut self) -> Result<(), Defect> {
+    fn documents(&mut self) -> Result<(), JsonSyntaxError> {
         loop {
-            self.value(Span::default(), 0)?;
+            self.value(BodySpan::default(), 0)?;
             let end = self.at;
             if self.skip_space().is_none() {
                 self.tree.close(ROOT);
                 return Ok(());
             }
             if !self.source[end..self.at].contains(&b'\n') {
-                return Err(Defect::TrailingText);
+                return Err(JsonSyntaxError::TrailingText);
             }
         }
     }
 
     /// `depth` counts the lists and objects around the value. It bounds the recursion.
     #[inline(always)]
-    fn value(&mut self, name: Span, depth: usize) -> Result<(), Defect> {
+    fn value(&mut self, name: BodySpan, depth: usize) -> Result<(), JsonSyntaxError> {
         let content = match self.skip_space() {
-            Some(b'"') => Content::String(self.string()?),
-            Some(b'-' | b'0'..=b'9') => Content::Number(self.number()?),
-            Some(b'{' | b'[') if depth == DEPTH_MAX => return Err(Defect::Depth),
-            Some(b'{') => return self.container(name, Content::Object { end: 0 }, b'}', depth + 1),
-            Some(b'[') => return self.container(name, Content::List { end: 0 }, b']', depth + 1),
-            Some(b't') if self.take_word(b"true") => Content::Bool(true),
-            Some(b'f') if self.take_word(b"false") => Content::Bool(false),
-            Some(b'n') if self.take_word(b"null") => Content::Null,
-            _ => return Err(Defect::Value),
+            Some(b'"') => NodeContent::String(self.string()?),
+            Some(b'-' | b'0'..=b'9') => NodeContent::Number(self.number()?),
+            Some(b'{' | b'[') if depth == DEPTH_MAX => return Err(JsonSyntaxError::Depth),
+            Some(b'{') => return self.container(name, NodeContent::Object { end: 0 }, b'}', depth + 1),
+            Some(b'[') => return self.container(name, NodeContent::List { end: 0 }, b']', depth + 1),
+            Some(b't') if self.take_word(b"true") => NodeContent::Bool(true),
+            Some(b'f') if self.take_word(b"false") => NodeContent::Bool(false),
+            Some(b'n') if self.take_word(b"null") => NodeContent::Null,
+            _ => return Err(JsonSyntaxError::Value),
         };
         self.tree.push(name, content);
         Ok(())
     }
 
-    fn container(&mut self, name: Span, content: Content, closer: u8, depth: usize) -> Result<(), Defect> {
+    fn container(
+        &mut self,
+        name: BodySpan,
+        content: NodeContent,
+        closer: u8,
+        depth: usize,
+    ) -> Result<(), JsonSyntaxError> {
         let id = self.tree.push(name, content);
         self.at += 1;
         let mut has_more = self.skip_space() != Some(closer);
@@ -91,32 +97,32 @@ impl JsonReader<'_> {
             let key = if closer == b'}' {
                 self.key()?
             } else {
-                Span::default()
+                BodySpan::default()
             };
             self.value(key, depth)?;
             has_more = self.take_sign(b',');
         }
         if !self.take_sign(closer) {
-            return Err(Defect::Separator);
+            return Err(JsonSyntaxError::Separator);
         }
         self.tree.close(id);
         Ok(())
     }
 
     #[inline(always)]
-    fn key(&mut self) -> Result<Span, Defect> {
+    fn key(&mut self) -> Result<BodySpan, JsonSyntaxError> {
         if self.skip_space() != Some(b'"') {
-            return Err(Defect::Key);
+            return Err(JsonSyntaxError::Key);
         }
         let key = self.string()?;
         if !self.take_sign(b':') {
-            return Err(Defect::Colon);
+            return Err(JsonSyntaxError::Colon);
         }
         Ok(key)
     }
 
     #[inline(always)]
-    fn string(&mut self) -> Result<Span, Defect> {
+    fn string(&mut self) -> Result<BodySpan, JsonSyntaxError> {
         self.at += 1;
         let start = self.at;
         loop {
@@ -124,24 +130,24 @@ impl JsonReader<'_> {
             match self.peek() {
                 Some(b'"') => break,
                 Some(b'\\') => self.escape()?,
-                _ => return Err(Defect::StringEnd),
+                _ => return Err(JsonSyntaxError::StringEnd),
             }
         }
         self.at += 1;
-        Ok(Span::new(start..self.at - 1))
+        Ok(BodySpan::new(start..self.at - 1))
     }
 
-    fn escape(&mut self) -> Result<(), Defect> {
+    fn escape(&mut self) -> Result<(), JsonSyntaxError> {
         self.at += match &self.source[self.at + 1..] {
             [b'"' | b'\\' | b'/' | b'b' | b'f' | b'n' | b'r' | b't', ..] => 2,
             [b'u', rest @ ..] if rest.len() >= 4 && rest[..4].iter().all(u8::is_ascii_hexdigit) => 6,
-            _ => return Err(Defect::Escape),
+            _ => return Err(JsonSyntaxError::Escape),
         };
         Ok(())
     }
 
     #[inline(always)]
-    fn number(&mut self) -> Result<Span, Defect> {
+    fn number(&mut self) -> Result<BodySpan, JsonSyntaxError> {
         let start = self.at;
         self.take_one_of(b"-");
         if !self.take_one_of(b"0") {
@@ -154,14 +160,18 @@ impl JsonReader<'_> {
             self.take_one_of(b"+-");
             self.digits()?;
         }
-        Ok(Span::new(start..self.at))
+        Ok(BodySpan::new(start..self.at))
     }
 
-    fn digits(&mut self) -> Result<(), Defect> {
+    fn digits(&mut self) -> Result<(), JsonSyntaxError> {
         let rest = &self.source[self.at..];
         let count = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
         self.at += count;
-        if count == 0 { Err(Defect::Digit) } else { Ok(()) }
+        if count == 0 {
+            Err(JsonSyntaxError::Digit)
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns the byte after the white space.
@@ -222,21 +232,23 @@ fn plain_length(text: &[u8]) -> usize {
     8 * words.len() + tail.iter().take_while(is_plain).count()
 }
 
-impl Defect {
-    fn explain(self) -> Unreadable {
+impl JsonSyntaxError {
+    fn explain(self) -> UnreadableBodyError {
         let cause = match self {
-            Defect::Value => "a value is expected",
-            Defect::Key => "a key in double quotes is expected",
-            Defect::Colon => "a colon is expected",
-            Defect::Separator => "a comma or the closing bracket is expected",
-            Defect::Digit => "a digit is expected",
-            Defect::Escape => "a string has an invalid escape",
-            Defect::StringEnd => "a string has a control character or no end",
-            Defect::TrailingText => "more text follows the document on its line",
-            Defect::Depth => {
-                return Unreadable::new(format_args!("the JSON is nested deeper than {DEPTH_MAX} levels"));
+            JsonSyntaxError::Value => "a value is expected",
+            JsonSyntaxError::Key => "a key in double quotes is expected",
+            JsonSyntaxError::Colon => "a colon is expected",
+            JsonSyntaxError::Separator => "a comma or the closing bracket is expected",
+            JsonSyntaxError::Digit => "a digit is expected",
+            JsonSyntaxError::Escape => "a string has an invalid escape",
+            JsonSyntaxError::StringEnd => "a string has a control character or no end",
+            JsonSyntaxError::TrailingText => "more text follows the document on its line",
+            JsonSyntaxError::Depth => {
+                return UnreadableBodyError::new(format_args!(
+                    "the JSON is nested deeper than {DEPTH_MAX} levels"
+                ));
             }
         };
-        Unreadable::new(format_args!("the body is not JSON: {cause}"))
+        UnreadableBodyError::new(format_args!("the body is not JSON: {cause}"))
     }
 }

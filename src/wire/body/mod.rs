@@ -3,7 +3,7 @@
 //! The aim is to give every value that an ordinary framework could take for a field, or to refuse. The other fields
 //! may hold anything that their format allows.
 //!
-//! Each format's reader makes a [`Tree`], at most once for each body. [`evaluate`] runs the steps of a [`Selector`]
+//! Each format's reader makes a [`BodyTree`], at most once for each body. [`evaluate`] runs the steps of a [`BodySelector`]
 //! on that tree, and decodes only the names and values that it needs. This folder imports nothing from the crate, so
 //! that the fuzzer and the benchmarks can compile it too.
 
@@ -27,49 +27,49 @@ use std::cell::OnceCell;
 use httparse::Header;
 use memchr::memmem;
 
-use self::charset::{Charset, Label};
-use self::evaluate::Evaluator;
+use self::charset::{Charset, CharsetLabel};
+use self::evaluate::SelectorEvaluator;
 #[allow(unused_imports, reason = "only messages and tests name the limits")]
-pub(crate) use self::evaluate::{VALUES_MAX, Value};
-use self::field_name::FieldName;
+pub(crate) use self::evaluate::{BodyValue, VALUES_MAX};
+use self::field_name::FormFieldName;
 use self::headers::{ContentType, MediaKind};
-use self::selector::Step;
-pub(crate) use self::selector::{Format, Selector};
+use self::selector::SelectorStep;
+pub(crate) use self::selector::{BodyFormat, BodySelector};
+use self::tree::BodyTree;
 #[allow(unused_imports, reason = "only messages and tests name the limits")]
 pub(crate) use self::tree::DEPTH_MAX;
-use self::tree::Tree;
-pub(crate) use self::unreadable::Unreadable;
+pub(crate) use self::unreadable::UnreadableBodyError;
 
 /// The body of a request. It is decoded and parsed when that is first needed.
 #[derive(Debug)]
-pub(crate) struct Body<'a> {
+pub(crate) struct LazyBody<'a> {
     bytes: &'a [u8],
     fields: &'a [Header<'a>],
     bytes_max: usize,
     /// `None` if the body isn't compressed.
-    inflated: OnceCell<Result<Option<Vec<u8>>, Unreadable>>,
-    /// One for each [`Format`].
-    readings: [OnceCell<Result<Reading, Unreadable>>; 3],
+    inflated: OnceCell<Result<Option<Vec<u8>>, UnreadableBodyError>>,
+    /// One for each [`BodyFormat`].
+    parsed: [OnceCell<Result<ParsedBody, UnreadableBodyError>>; 3],
 }
 
 /// What one format has made of a body.
 #[derive(Debug)]
-struct Reading {
-    tree: Tree,
+struct ParsedBody {
+    tree: BodyTree,
     /// A body in UTF-16 as UTF-8. The tree then points into these bytes.
     transcoded: Option<Vec<u8>>,
     media_kind: MediaKind,
 }
 
-impl<'a> Body<'a> {
+impl<'a> LazyBody<'a> {
     /// `fields` are the header fields of the request. `bytes_max` bounds the size after gzip.
-    pub(crate) fn new(bytes: &'a [u8], fields: &'a [Header<'a>], bytes_max: usize) -> Body<'a> {
-        Body {
+    pub(crate) fn new(bytes: &'a [u8], fields: &'a [Header<'a>], bytes_max: usize) -> LazyBody<'a> {
+        LazyBody {
             bytes,
             fields,
             bytes_max,
             inflated: OnceCell::new(),
-            readings: Default::default(),
+            parsed: Default::default(),
         }
     }
 
@@ -90,19 +90,19 @@ impl<'a> Body<'a> {
                 .is_none_or(|byte| !byte.is_ascii_alphanumeric())
         };
         is_multipart
-            && self.read_as(Format::Form).is_err()
+            && self.read_as(BodyFormat::Form).is_err()
             && memmem::find_iter(self.bytes, name).any(begins_word)
     }
 
     /// Whether this format reads the body. Each format reads an empty body, which has no values.
-    pub(crate) fn read_as(&self, format: Format) -> Result<(), Unreadable> {
-        let content = self.content().map_err(Unreadable::clone)?;
+    pub(crate) fn read_as(&self, format: BodyFormat) -> Result<(), UnreadableBodyError> {
+        let content = self.content().map_err(UnreadableBodyError::clone)?;
         if content.is_empty() {
             return Ok(());
         }
-        let reading = self.reading(format, content).map_err(Unreadable::clone)?;
-        if format == Format::Form && reading.is_mislabelled_document(content) {
-            return Err(Unreadable::new(
+        let parsed = self.parse(format, content).map_err(UnreadableBodyError::clone)?;
+        if format == BodyFormat::Form && parsed.is_mislabelled_document(content) {
+            return Err(UnreadableBodyError::new(
                 "the body begins like JSON or XML, so it is not a form",
             ));
         }
@@ -118,29 +118,29 @@ impl<'a> Body<'a> {
     ///
     /// # Errors
     /// Stores could find different values, or there are more than [`VALUES_MAX`].
-    pub(crate) fn select(&self, selector: &Selector) -> Result<Vec<Value<'_>>, Unreadable> {
+    pub(crate) fn select(&self, selector: &BodySelector) -> Result<Vec<BodyValue<'_>>, UnreadableBodyError> {
         let Ok(content @ [_, ..]) = self.content() else {
             return Ok(Vec::new());
         };
-        let Ok(reading) = self.reading(selector.format(), content) else {
+        let Ok(parsed) = self.parse(selector.format(), content) else {
             return Ok(Vec::new());
         };
-        let values = reading.evaluator(content).select(selector.steps())?;
+        let values = parsed.evaluator(content).select(selector.steps())?;
         let is_also_a_form = match selector.format() {
-            Format::Form => !values.is_empty() && reading.is_mislabelled_document(content),
-            Format::Json | Format::Xml => {
-                reading.media_kind.is_form() && self.has_as_form(selector, reading, content)
+            BodyFormat::Form => !values.is_empty() && parsed.is_mislabelled_document(content),
+            BodyFormat::Json | BodyFormat::Xml => {
+                parsed.media_kind.is_form() && self.has_as_form(selector, parsed, content)
             }
         };
         if is_also_a_form {
-            return Err(Unreadable::new(ALSO_A_FORM));
+            return Err(UnreadableBodyError::new(ALSO_A_FORM));
         }
         Ok(values)
     }
 
     /// Whether a store that trusts the label finds a field with the selector's first or last name.
-    fn has_as_form(&self, selector: &Selector, document: &Reading, content: &[u8]) -> bool {
-        let Ok(form) = self.reading(Format::Form, content) else {
+    fn has_as_form(&self, selector: &BodySelector, document: &ParsedBody, content: &[u8]) -> bool {
+        let Ok(form) = self.parse(BodyFormat::Form, content) else {
             // A store may find fields in a form that we refuse, but not in the bytes of UTF-16.
             return match document.media_kind {
                 MediaKind::Multipart => multipart::may_have_parts(content),
@@ -148,63 +148,68 @@ impl<'a> Body<'a> {
             };
         };
         let evaluator = form.evaluator(content);
-        let has_field = |name| evaluator.select(&[Step::Field(FieldName::literal(name))]) != Ok(Vec::new());
-        let mut names = selector.steps().iter().filter_map(Step::name);
+        let has_field =
+            |name| evaluator.select(&[SelectorStep::Field(FormFieldName::literal(name))]) != Ok(Vec::new());
+        let mut names = selector.steps().iter().filter_map(SelectorStep::name);
         names.next().is_some_and(has_field) || names.next_back().is_some_and(has_field)
     }
 
     /// The bytes without their `Content-Encoding`.
-    fn content(&self) -> Result<&[u8], &Unreadable> {
+    fn content(&self) -> Result<&[u8], &UnreadableBodyError> {
         let inflate = || coding::inflate(self.bytes, self.fields, self.bytes_max);
         let inflated = self.inflated.get_or_init(inflate).as_ref()?;
         Ok(inflated.as_deref().unwrap_or(self.bytes))
     }
 
-    fn reading(&self, format: Format, content: &[u8]) -> Result<&Reading, &Unreadable> {
-        let read = || Reading::new(format, content, self.fields);
-        self.readings[format as usize].get_or_init(read).as_ref()
+    fn parse(&self, format: BodyFormat, content: &[u8]) -> Result<&ParsedBody, &UnreadableBodyError> {
+        let read = || ParsedBody::new(format, content, self.fields);
+        self.parsed[format as usize].get_or_init(read).as_ref()
     }
 }
 
-impl Selector {
+impl BodySelector {
     /// The values of a form's selector in the query of a URL.
     pub(crate) fn in_query<'q>(
         &self,
         query: &'q str,
         plus_is_space: bool,
-    ) -> Result<Vec<Value<'q>>, Unreadable> {
+    ) -> Result<Vec<BodyValue<'q>>, UnreadableBodyError> {
         let tree = form::read(query.as_bytes(), Charset::Utf8, plus_is_space)?;
-        Evaluator::new(&tree, query.as_bytes()).select(self.steps())
+        SelectorEvaluator::new(&tree, query.as_bytes()).select(self.steps())
     }
 }
 
-impl Reading {
-    fn new(format: Format, content: &[u8], fields: &[Header<'_>]) -> Result<Reading, Unreadable> {
+impl ParsedBody {
+    fn new(
+        format: BodyFormat,
+        content: &[u8],
+        fields: &[Header<'_>],
+    ) -> Result<ParsedBody, UnreadableBodyError> {
         let content_type = ContentType::of(fields)?;
-        let label = content_type.charset()?.map(Label::named).transpose()?;
+        let label = content_type.charset()?.map(CharsetLabel::named).transpose()?;
         let transcoded = match format {
-            Format::Json | Format::Xml => charset::transcode_utf16(content, label)?,
-            Format::Form => None,
+            BodyFormat::Json | BodyFormat::Xml => charset::transcode_utf16(content, label)?,
+            BodyFormat::Form => None,
         };
         let source = transcoded.as_deref().unwrap_or(content);
-        let mark = match transcoded {
-            Some(_) => Some(Label::Utf16),
-            None => Label::of_mark(content),
+        let bom = match transcoded {
+            Some(_) => Some(CharsetLabel::Utf16),
+            None => CharsetLabel::of_bom(content),
         };
         let tree = match format {
-            Format::Json => json::read(source, Charset::of(source, &[mark, label])?)?,
-            Format::Xml => xml::read(source, Charset::of(source, &[mark, label, xml::label(source)?])?)?,
-            Format::Form => read_form(source, &content_type, [mark, label])?,
+            BodyFormat::Json => json::read(source, Charset::of(source, &[bom, label])?)?,
+            BodyFormat::Xml => xml::read(source, Charset::of(source, &[bom, label, xml::label(source)?])?)?,
+            BodyFormat::Form => read_form(source, &content_type, [bom, label])?,
         };
-        Ok(Reading {
+        Ok(ParsedBody {
             tree,
             transcoded,
             media_kind: content_type.kind(),
         })
     }
 
-    fn evaluator<'b>(&'b self, content: &'b [u8]) -> Evaluator<'b, 'b> {
-        Evaluator::new(&self.tree, self.transcoded.as_deref().unwrap_or(content))
+    fn evaluator<'b>(&'b self, content: &'b [u8]) -> SelectorEvaluator<'b, 'b> {
+        SelectorEvaluator::new(&self.tree, self.transcoded.as_deref().unwrap_or(content))
     }
 
     /// Many clients label each body as a form, also JSON and XML.
@@ -216,13 +221,13 @@ impl Reading {
 fn read_form(
     source: &[u8],
     content_type: &ContentType<'_>,
-    labels: [Option<Label>; 2],
-) -> Result<Tree, Unreadable> {
+    labels: [Option<CharsetLabel>; 2],
+) -> Result<BodyTree, UnreadableBodyError> {
     let charset = || Charset::of_form(source, &labels);
     match content_type.kind() {
         MediaKind::UrlEncoded => form::read(source, charset()?, true),
         MediaKind::Multipart => multipart::read(source, content_type.boundary()?, charset()?),
-        MediaKind::Other => Err(Unreadable::about(
+        MediaKind::Other => Err(UnreadableBodyError::about(
             "the body is not labelled as a form, but as",
             content_type.media_type(),
         )),

@@ -5,30 +5,34 @@
 
 use memchr::memmem;
 
-use super::charset::{Charset, Label};
+use super::charset::{Charset, CharsetLabel};
 use super::headers::{self, ContentType};
-use super::tree::{Content, ROOT, Span, Tree};
-use super::unreadable::Unreadable;
+use super::tree::{BodySpan, BodyTree, NodeContent, ROOT};
+use super::unreadable::UnreadableBodyError;
 
-pub(super) fn read(source: &[u8], boundary: &[u8], charset: Charset) -> Result<Tree, Unreadable> {
-    let mut tree = Tree::new(source, charset)?;
+pub(super) fn read(
+    source: &[u8],
+    boundary: &[u8],
+    charset: Charset,
+) -> Result<BodyTree, UnreadableBodyError> {
+    let mut tree = BodyTree::new(source, charset)?;
     let delimiter = [b"--", boundary].concat();
-    let mut place = Place::Preamble;
+    let mut section = MultipartSection::Preamble;
     for at in memmem::find_iter(source, &delimiter) {
-        let Some(next) = place_after(source, at, at + delimiter.len())? else {
+        let Some(next) = section_after(source, at, at + delimiter.len())? else {
             continue;
         };
-        match place {
-            Place::Preamble => {}
-            Place::Part { start } => {
+        match section {
+            MultipartSection::Preamble => {}
+            MultipartSection::Part { start } => {
                 let part = source[start..at].strip_suffix(b"\r\n").unwrap_or_default();
                 add_part(&mut tree, part, source).map_err(|cause| invalid(cause, start))?;
             }
-            Place::Epilogue => return Err(invalid("a boundary follows the closing one", at)),
+            MultipartSection::Epilogue => return Err(invalid("a boundary follows the closing one", at)),
         }
-        place = next;
+        section = next;
     }
-    if place != Place::Epilogue {
+    if section != MultipartSection::Epilogue {
         return Err(invalid("the closing boundary is missing", source.len()));
     }
     tree.close(ROOT);
@@ -41,19 +45,23 @@ pub(super) fn may_have_parts(source: &[u8]) -> bool {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum MultipartSection {
     Preamble,
     Part { start: usize },
     Epilogue,
 }
 
 /// What begins after the delimiter in `source[start..end]`. Returns `None` if every parser takes it for content.
-fn place_after(source: &[u8], start: usize, end: usize) -> Result<Option<Place>, Unreadable> {
+fn section_after(
+    source: &[u8],
+    start: usize,
+    end: usize,
+) -> Result<Option<MultipartSection>, UnreadableBodyError> {
     let before = &source[..start];
     let begins_line = before.is_empty() || before.ends_with(b"\r\n");
     match &source[end..] {
-        [b'\r', b'\n', ..] if begins_line => Ok(Some(Place::Part { start: end + 2 })),
-        [b'-', b'-'] | [b'-', b'-', b'\r' | b'\n', ..] if begins_line => Ok(Some(Place::Epilogue)),
+        [b'\r', b'\n', ..] if begins_line => Ok(Some(MultipartSection::Part { start: end + 2 })),
+        [b'-', b'-'] | [b'-', b'-', b'\r' | b'\n', ..] if begins_line => Ok(Some(MultipartSection::Epilogue)),
         // Rack also takes a delimiter in the middle of a line, and PHP one that is followed by other text.
         [b'\r' | b'\n', ..] | [b'-', b'-', ..] => Err(invalid(LOOSE_BOUNDARY, start)),
         _ if before.is_empty() || before.ends_with(b"\n") => Err(invalid(LOOSE_BOUNDARY, start)),
@@ -61,7 +69,7 @@ fn place_after(source: &[u8], start: usize, end: usize) -> Result<Option<Place>,
     }
 }
 
-fn add_part(tree: &mut Tree, part: &[u8], source: &[u8]) -> Result<(), &'static str> {
+fn add_part(tree: &mut BodyTree, part: &[u8], source: &[u8]) -> Result<(), &'static str> {
     let head_end =
         memmem::find(part, b"\r\n\r\n").ok_or("a part has no empty line after its header fields")?;
     let (head, value) = part.split_at(head_end + 4);
@@ -75,14 +83,14 @@ fn add_part(tree: &mut Tree, part: &[u8], source: &[u8]) -> Result<(), &'static 
     let name = part_name(disposition).ok_or("a part needs exactly one plain name, and no name*")?;
     let is_file = headers::parameters(disposition).any(|found| found.is("filename") || found.is("filename*"));
     let content = match value_charset(fields, value, tree.charset) {
-        _ if is_file => Content::File,
-        Some(charset) => Content::Part {
-            value: Span::locate(value, source),
+        _ if is_file => NodeContent::File,
+        Some(charset) => NodeContent::Part {
+            value: BodySpan::locate(value, source),
             charset,
         },
-        None => Content::EncodedPart,
+        None => NodeContent::EncodedPart,
     };
-    tree.push(Span::locate(name, source), content);
+    tree.push(BodySpan::locate(name, source), content);
     Ok(())
 }
 
@@ -124,12 +132,12 @@ fn value_charset(fields: &[httparse::Header<'_>], value: &[u8], of_form: Charset
     let Some(name) = content_type.charset().ok()? else {
         return Some(of_form);
     };
-    let label_of_form = (of_form != Charset::Utf8).then_some(Label::AsciiCompatible(of_form));
-    Charset::of_form(value, &[Some(Label::named(name).ok()?), label_of_form]).ok()
+    let label_of_form = (of_form != Charset::Utf8).then_some(CharsetLabel::AsciiCompatible(of_form));
+    Charset::of_form(value, &[Some(CharsetLabel::named(name).ok()?), label_of_form]).ok()
 }
 
-fn invalid(cause: &str, offset: usize) -> Unreadable {
-    Unreadable::new(format_args!(
+fn invalid(cause: &str, offset: usize) -> UnreadableBodyError {
+    UnreadableBodyError::new(format_args!(
         "the multipart form is invalid: {cause}, at byte {offset}"
     ))
 }

@@ -3,19 +3,19 @@
 
 use std::hash::{Hash, Hasher};
 
-use super::field_name::FieldName;
+use super::field_name::FormFieldName;
 use super::xml;
 
 /// Says which values of a body are meant. Two selectors are equal if they have the same steps.
 #[derive(Clone, Debug)]
-pub struct Selector {
-    format: Format,
+pub struct BodySelector {
+    format: BodyFormat,
     text: String,
-    steps: Vec<Step>,
+    steps: Vec<SelectorStep>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Format {
+pub(crate) enum BodyFormat {
     Json,
     Xml,
     Form,
@@ -24,11 +24,11 @@ pub(crate) enum Format {
 /// What is wrong with a selector, and how to write it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct InvalidSelector(&'static str);
+pub(crate) struct InvalidSelectorError(&'static str);
 
 /// Leads from a node of the tree to other nodes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) enum Step {
+pub(super) enum SelectorStep {
     /// `$`
     Documents,
     /// `.name` or `['name']`
@@ -46,24 +46,24 @@ pub(super) enum Step {
     },
     /// `/@name`
     Attribute(String),
-    Field(FieldName),
+    Field(FormFieldName),
 }
 
-impl Selector {
-    pub(crate) fn parse(format: Format, text: &str) -> Result<Selector, InvalidSelector> {
+impl BodySelector {
+    pub(crate) fn parse(format: BodyFormat, text: &str) -> Result<BodySelector, InvalidSelectorError> {
         let steps = match format {
-            Format::Json => json_steps(text),
-            Format::Xml => xml_steps(text),
-            Format::Form => FieldName::parse(text).map(|name| vec![Step::Field(name)]),
+            BodyFormat::Json => json_steps(text),
+            BodyFormat::Xml => xml_steps(text),
+            BodyFormat::Form => FormFieldName::parse(text).map(|name| vec![SelectorStep::Field(name)]),
         };
-        Ok(Selector {
+        Ok(BodySelector {
             format,
             text: text.to_owned(),
-            steps: steps.map_err(InvalidSelector)?,
+            steps: steps.map_err(InvalidSelectorError)?,
         })
     }
 
-    pub(crate) fn format(&self) -> Format {
+    pub(crate) fn format(&self) -> BodyFormat {
         self.format
     }
 
@@ -74,65 +74,69 @@ impl Selector {
 
     /// Whether both are JSON, and have the same steps up to their last `[*]`. Their values then pair by position.
     /// Without any `[*]`, they pair by document, but a key that no document has gives no values at all.
-    pub(crate) fn walks_with(&self, other: &Selector) -> bool {
-        self.format == Format::Json && other.format == Format::Json && self.walk() == other.walk()
+    pub(crate) fn walks_with(&self, other: &BodySelector) -> bool {
+        self.format == BodyFormat::Json && other.format == BodyFormat::Json && self.walk() == other.walk()
     }
 
-    pub(super) fn steps(&self) -> &[Step] {
+    pub(super) fn steps(&self) -> &[SelectorStep] {
         &self.steps
     }
 
-    fn walk(&self) -> &[Step] {
-        let last = self.steps.iter().rposition(|step| *step == Step::Each);
+    fn walk(&self) -> &[SelectorStep] {
+        let last = self.steps.iter().rposition(|step| *step == SelectorStep::Each);
         &self.steps[..last.map_or(0, |last| last + 1)]
     }
 }
 
 /// No two formats share a step, so the steps also tell the format.
-impl PartialEq for Selector {
-    fn eq(&self, other: &Selector) -> bool {
+impl PartialEq for BodySelector {
+    fn eq(&self, other: &BodySelector) -> bool {
         self.steps == other.steps
     }
 }
 
-impl Eq for Selector {}
+impl Eq for BodySelector {}
 
-impl Hash for Selector {
+impl Hash for BodySelector {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.steps.hash(hasher);
     }
 }
 
-impl Format {
+impl BodyFormat {
     /// The format's key in a configuration.
     pub(crate) fn word(self) -> &'static str {
         match self {
-            Format::Json => "json",
-            Format::Xml => "xml",
-            Format::Form => "form",
+            BodyFormat::Json => "json",
+            BodyFormat::Xml => "xml",
+            BodyFormat::Form => "form",
         }
     }
 }
 
-impl Step {
+impl SelectorStep {
     /// The name in a step of JSON or XML.
     pub(super) fn name(&self) -> Option<&str> {
         match self {
-            Step::Key(name) | Step::Attribute(name) => Some(name),
-            Step::Element { name, .. } => name.as_deref(),
-            Step::Documents | Step::Index(_) | Step::Each | Step::Descend | Step::Field(_) => None,
+            SelectorStep::Key(name) | SelectorStep::Attribute(name) => Some(name),
+            SelectorStep::Element { name, .. } => name.as_deref(),
+            SelectorStep::Documents
+            | SelectorStep::Index(_)
+            | SelectorStep::Each
+            | SelectorStep::Descend
+            | SelectorStep::Field(_) => None,
         }
     }
 }
 
-/// A step and the text after it, or the text of an [`InvalidSelector`].
-type Parsed<'t> = Result<(Step, &'t str), &'static str>;
+/// A step and the text after it, or the text of an [`InvalidSelectorError`].
+type ParsedStep<'t> = Result<(SelectorStep, &'t str), &'static str>;
 
-fn json_steps(text: &str) -> Result<Vec<Step>, &'static str> {
+fn json_steps(text: &str) -> Result<Vec<SelectorStep>, &'static str> {
     let mut rest = text
         .strip_prefix('$')
         .ok_or("a JSON selector begins with $, as in $.order.id")?;
-    let mut steps = vec![Step::Documents];
+    let mut steps = vec![SelectorStep::Documents];
     while !rest.is_empty() {
         let (step, after) = match rest.split_at_checked(1) {
             Some((".", after)) => dotted_key(after)?,
@@ -146,7 +150,7 @@ fn json_steps(text: &str) -> Result<Vec<Step>, &'static str> {
     Ok(steps)
 }
 
-fn dotted_key(text: &str) -> Parsed<'_> {
+fn dotted_key(text: &str) -> ParsedStep<'_> {
     let (name, rest) = text.split_at(text.find(['.', '[']).unwrap_or(text.len()));
     let is_plain = |character: char| character.is_alphanumeric() || "_-$@".contains(character);
     match name {
@@ -162,12 +166,12 @@ fn dotted_key(text: &str) -> Parsed<'_> {
         _ if !name.chars().all(is_plain) => {
             Err("a name with other signs than _ and - needs quotes, as in $['order id']")
         }
-        _ => Ok((Step::Key(name.to_owned()), rest)),
+        _ => Ok((SelectorStep::Key(name.to_owned()), rest)),
     }
 }
 
 /// `text` begins with the quote.
-fn quoted_key(text: &str) -> Parsed<'_> {
+fn quoted_key(text: &str) -> ParsedStep<'_> {
     let mut characters = text.chars();
     let quote = characters.next();
     let mut name = String::new();
@@ -184,18 +188,18 @@ fn quoted_key(text: &str) -> Parsed<'_> {
     }
     let rest = characters.as_str().strip_prefix(']');
     Ok((
-        Step::Key(name),
+        SelectorStep::Key(name),
         rest.ok_or("brackets hold one name, as in $['name']")?,
     ))
 }
 
-fn list_step(text: &str) -> Parsed<'_> {
+fn list_step(text: &str) -> ParsedStep<'_> {
     let (inside, rest) = text
         .split_once(']')
         .ok_or("a [ lacks its ], as in $.orders[*].id")?;
     match number(inside) {
-        Some(index) => Ok((Step::Index(index), rest)),
-        None if inside == "*" => Ok((Step::Each, rest)),
+        Some(index) => Ok((SelectorStep::Index(index), rest)),
+        None if inside == "*" => Ok((SelectorStep::Each, rest)),
         None if inside.starts_with(['?', '(']) => {
             Err("the gate has no filters; write [*] for each element, or [0] for one")
         }
@@ -206,18 +210,18 @@ fn list_step(text: &str) -> Parsed<'_> {
     }
 }
 
-fn xml_steps(text: &str) -> Result<Vec<Step>, &'static str> {
+fn xml_steps(text: &str) -> Result<Vec<SelectorStep>, &'static str> {
     if !text.starts_with('/') {
         return Err("an XML selector begins with / or //, as in /Order/Id or //OrderId");
     }
     let mut steps = Vec::new();
     for piece in text.split('/').skip(1) {
         let step = match (piece, steps.last()) {
-            (_, Some(Step::Attribute(_))) => {
+            (_, Some(SelectorStep::Attribute(_))) => {
                 return Err("an attribute must be the last step, as in //Order/@id");
             }
-            ("", Some(Step::Descend)) => return Err(NAME_AFTER_SLASH),
-            ("", _) => Step::Descend,
+            ("", Some(SelectorStep::Descend)) => return Err(NAME_AFTER_SLASH),
+            ("", _) => SelectorStep::Descend,
             (_, None) if piece.starts_with('@') => {
                 return Err("an attribute needs its element, as in /Order/@id");
             }
@@ -225,22 +229,22 @@ fn xml_steps(text: &str) -> Result<Vec<Step>, &'static str> {
         };
         steps.push(step);
     }
-    if steps.last() == Some(&Step::Descend) {
+    if steps.last() == Some(&SelectorStep::Descend) {
         return Err(NAME_AFTER_SLASH);
     }
     Ok(steps)
 }
 
-fn xml_step(text: &str) -> Result<Step, &'static str> {
+fn xml_step(text: &str) -> Result<SelectorStep, &'static str> {
     if let Some(name) = text.strip_prefix('@') {
-        return xml_name(name).map(Step::Attribute);
+        return xml_name(name).map(SelectorStep::Attribute);
     }
     let (name, index) = match text.split_once('[') {
         Some((name, inside)) => (name, Some(xml_index(inside)?)),
         None => (text, None),
     };
     let name = (name != "*").then(|| xml_name(name)).transpose()?;
-    Ok(Step::Element { name, index })
+    Ok(SelectorStep::Element { name, index })
 }
 
 /// `text` follows the `[`.

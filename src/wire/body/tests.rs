@@ -8,7 +8,7 @@ use flate2::Compression;
 use flate2::write::{GzEncoder, ZlibEncoder};
 use httparse::Header;
 
-use super::{Body, DEPTH_MAX, Format, Selector, Unreadable, VALUES_MAX, Value};
+use super::{BodyFormat, BodySelector, BodyValue, DEPTH_MAX, LazyBody, UnreadableBodyError, VALUES_MAX};
 
 const JSON: &str = "Content-Type: application/json";
 const FORM: &str = "Content-Type: application/x-www-form-urlencoded";
@@ -471,16 +471,19 @@ fn a_compressed_body_must_be_whole_and_alone() {
 fn the_size_after_gzip_is_bounded() {
     let bytes = gzip(&[b'7'; 1000]);
     let fields = fields("Content-Encoding: gzip");
-    assert_eq!(Body::new(&bytes, &fields, 1000).read_as(Format::Json), Ok(()));
+    assert_eq!(
+        LazyBody::new(&bytes, &fields, 1000).read_as(BodyFormat::Json),
+        Ok(())
+    );
     assert!(
-        Body::new(&bytes, &fields, 999)
-            .read_as(Format::Json)
+        LazyBody::new(&bytes, &fields, 999)
+            .read_as(BodyFormat::Json)
             .unwrap_err()
             .is_too_large()
     );
     assert!(
-        !Body::new(&bytes, &fields, 1000)
-            .read_as(Format::Xml)
+        !LazyBody::new(&bytes, &fields, 1000)
+            .read_as(BodyFormat::Xml)
             .unwrap_err()
             .is_too_large()
     );
@@ -515,19 +518,19 @@ fn depth_and_the_number_of_values_are_bounded() {
 #[test]
 fn an_error_names_its_place_and_quotes_little() {
     let error = |body: &str, format| {
-        Body::new(body.as_bytes(), &[], 0)
+        LazyBody::new(body.as_bytes(), &[], 0)
             .read_as(format)
             .unwrap_err()
             .to_string()
     };
     assert_eq!(
-        error("{\n \"id\": x}", Format::Json),
+        error("{\n \"id\": x}", BodyFormat::Json),
         "the body is not JSON: a value is expected, at line 2, column 8"
     );
-    assert!(error("<a>\n</b>", Format::Xml).ends_with("at line 2, column 1"));
-    let long = error(&format!("<a>&\n{};</a>", "x".repeat(9999)), Format::Xml);
+    assert!(error("<a>\n</b>", BodyFormat::Xml).ends_with("at line 2, column 1"));
+    let long = error(&format!("<a>&\n{};</a>", "x".repeat(9999)), BodyFormat::Xml);
     assert!(long.len() < 150 && !long.contains('\n'), "{long}");
-    let twice = Body::new(br#"{"id":1,"id":2}"#, &[], 0)
+    let twice = LazyBody::new(br#"{"id":1,"id":2}"#, &[], 0)
         .select(&selector("$.id"))
         .unwrap_err();
     assert_eq!(twice.to_string(), "an object has this key twice: \"id\"");
@@ -536,34 +539,34 @@ fn an_error_names_its_place_and_quotes_little() {
 #[test]
 fn an_invalid_selector_says_how_to_write_it() {
     for (format, text, hint) in [
-        (Format::Json, "id", "begins with $"),
-        (Format::Json, "$id", "a step is"),
-        (Format::Json, "$é", "a step is"),
-        (Format::Json, "$..id", "whole path"),
-        (Format::Json, "$.", "must follow"),
-        (Format::Json, "$.*", "no .*"),
-        (Format::Json, "$.a.0", "[0]"),
-        (Format::Json, "$.a b", "quotes"),
-        (Format::Json, "$[?(@.a)]", "filters"),
-        (Format::Json, "$[0:2]", "slices"),
-        (Format::Json, "$[-1]", "from 0"),
-        (Format::Json, "$['a','b']", "one name"),
-        (Format::Json, "$['a", "closing quote"),
-        (Format::Xml, "Id", "begins with /"),
-        (Format::Xml, "/", "must follow"),
-        (Format::Xml, "///a", "must follow"),
-        (Format::Xml, "//s:Body", "prefix"),
-        (Format::Xml, "//a/text()", "leave out /text()"),
-        (Format::Xml, "//a[@b='c']", "filters"),
-        (Format::Xml, "//a[0]", "from 1"),
-        (Format::Xml, "//a/..", "axes"),
-        (Format::Xml, "//@a/b", "last step"),
-        (Format::Form, "", "no name"),
-        (Format::Form, "$.id", "no paths"),
-        (Format::Form, "a[b", "pair"),
-        (Format::Form, "o[0][id]", "no numbers"),
+        (BodyFormat::Json, "id", "begins with $"),
+        (BodyFormat::Json, "$id", "a step is"),
+        (BodyFormat::Json, "$é", "a step is"),
+        (BodyFormat::Json, "$..id", "whole path"),
+        (BodyFormat::Json, "$.", "must follow"),
+        (BodyFormat::Json, "$.*", "no .*"),
+        (BodyFormat::Json, "$.a.0", "[0]"),
+        (BodyFormat::Json, "$.a b", "quotes"),
+        (BodyFormat::Json, "$[?(@.a)]", "filters"),
+        (BodyFormat::Json, "$[0:2]", "slices"),
+        (BodyFormat::Json, "$[-1]", "from 0"),
+        (BodyFormat::Json, "$['a','b']", "one name"),
+        (BodyFormat::Json, "$['a", "closing quote"),
+        (BodyFormat::Xml, "Id", "begins with /"),
+        (BodyFormat::Xml, "/", "must follow"),
+        (BodyFormat::Xml, "///a", "must follow"),
+        (BodyFormat::Xml, "//s:Body", "prefix"),
+        (BodyFormat::Xml, "//a/text()", "leave out /text()"),
+        (BodyFormat::Xml, "//a[@b='c']", "filters"),
+        (BodyFormat::Xml, "//a[0]", "from 1"),
+        (BodyFormat::Xml, "//a/..", "axes"),
+        (BodyFormat::Xml, "//@a/b", "last step"),
+        (BodyFormat::Form, "", "no name"),
+        (BodyFormat::Form, "$.id", "no paths"),
+        (BodyFormat::Form, "a[b", "pair"),
+        (BodyFormat::Form, "o[0][id]", "no numbers"),
     ] {
-        let error = Selector::parse(format, text).unwrap_err().to_string();
+        let error = BodySelector::parse(format, text).unwrap_err().to_string();
         assert!(error.contains(hint), "{text}: {error}");
     }
 }
@@ -588,8 +591,8 @@ fn selectors_are_compared_by_their_steps() {
     }
 }
 
-/// This compiles only while [`Body`] is covariant.
-fn _shorten<'short>(body: &'short Body<'static>) -> &'short Body<'short> {
+/// This compiles only while [`LazyBody`] is covariant.
+fn _shorten<'short>(body: &'short LazyBody<'static>) -> &'short LazyBody<'short> {
     body
 }
 
@@ -608,7 +611,7 @@ fn check(head: &str, rows: &[(&str, &str, &str)]) {
 /// The selected values, [`UNREAD`] or [`REFUSED`].
 fn outcome(head: &str, bytes: &[u8], text: &str) -> String {
     let fields = fields(head);
-    let body = Body::new(bytes, &fields, 1 << 20);
+    let body = LazyBody::new(bytes, &fields, 1 << 20);
     let selector = selector(text);
     match (body.read_as(selector.format()), body.select(&selector)) {
         (Err(_), Ok(values)) => {
@@ -619,10 +622,10 @@ fn outcome(head: &str, bytes: &[u8], text: &str) -> String {
     }
 }
 
-fn shown(selected: Result<Vec<Value<'_>>, Unreadable>) -> String {
-    let show = |value: &Value<'_>| match value {
-        Value::Text(text) => format!("'{text}'"),
-        Value::Number(number) => number.to_string(),
+fn shown(selected: Result<Vec<BodyValue<'_>>, UnreadableBodyError>) -> String {
+    let show = |value: &BodyValue<'_>| match value {
+        BodyValue::Text(text) => format!("'{text}'"),
+        BodyValue::Number(number) => number.to_string(),
         other => format!("{other:?}"),
     };
     selected.map_or(REFUSED.to_owned(), |values| {
@@ -630,13 +633,13 @@ fn shown(selected: Result<Vec<Value<'_>>, Unreadable>) -> String {
     })
 }
 
-fn selector(text: &str) -> Selector {
+fn selector(text: &str) -> BodySelector {
     let format = match text.as_bytes()[0] {
-        b'$' => Format::Json,
-        b'/' => Format::Xml,
-        _ => Format::Form,
+        b'$' => BodyFormat::Json,
+        b'/' => BodyFormat::Xml,
+        _ => BodyFormat::Form,
     };
-    Selector::parse(format, text).unwrap()
+    BodySelector::parse(format, text).unwrap()
 }
 
 fn fields(head: &str) -> Vec<Header<'_>> {

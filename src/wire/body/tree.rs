@@ -7,55 +7,55 @@ use std::iter;
 use std::ops::Range;
 
 use super::charset::Charset;
-use super::unreadable::Unreadable;
+use super::unreadable::UnreadableBodyError;
 
 /// How deep lists, objects or elements may be nested.
 pub(crate) const DEPTH_MAX: usize = 128;
 
 /// The node whose children are the JSON documents, the root element of XML, or the fields of a form.
-pub(super) const ROOT: NodeId = 0;
+pub(super) const ROOT: BodyNodeId = 0;
 
 /// The position of a node in its tree. The descendants of a node follow it directly.
-pub(super) type NodeId = u32;
+pub(super) type BodyNodeId = u32;
 
 #[derive(Debug)]
-pub(super) struct Tree {
-    nodes: Vec<Node>,
+pub(super) struct BodyTree {
+    nodes: Vec<BodyNode>,
     pub(super) charset: Charset,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Node {
+pub(super) struct BodyNode {
     /// The key, or the name without its prefix. It still has its escapes.
-    pub(super) name: Span,
-    pub(super) content: Content,
+    pub(super) name: BodySpan,
+    pub(super) content: NodeContent,
 }
 
 /// In a node with children, `end` is the first node after its descendants.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Content {
+pub(super) enum NodeContent {
     List {
-        end: NodeId,
+        end: BodyNodeId,
     },
     Object {
-        end: NodeId,
+        end: BodyNodeId,
     },
     /// A string of JSON, without its quotes.
-    String(Span),
-    Number(Span),
+    String(BodySpan),
+    Number(BodySpan),
     Bool(bool),
     Null,
     Element {
-        end: NodeId,
-        parent: NodeId,
+        end: BodyNodeId,
+        parent: BodyNodeId,
     },
-    Attribute(Span),
+    Attribute(BodySpan),
     /// A piece of an element's text.
-    Text(Span),
-    CData(Span),
+    Text(BodySpan),
+    CData(BodySpan),
     /// A field of a query, or of a form with the same encoding.
     Field {
-        value: Span,
+        value: BodySpan,
         plus_is_space: bool,
     },
     /// A field that shares its place between two `&` with a `;`.
@@ -64,7 +64,7 @@ pub(super) enum Content {
     },
     /// A field of a multipart form.
     Part {
-        value: Span,
+        value: BodySpan,
         charset: Charset,
     },
     /// A part with a transfer encoding or a character set that only some stores decode.
@@ -74,90 +74,90 @@ pub(super) enum Content {
 
 /// A range of the source.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(super) struct Span {
+pub(super) struct BodySpan {
     start: u32,
     end: u32,
 }
 
-impl Tree {
+impl BodyTree {
     /// A tree that has only its [`ROOT`].
-    pub(super) fn new(source: &[u8], charset: Charset) -> Result<Tree, Unreadable> {
+    pub(super) fn new(source: &[u8], charset: Charset) -> Result<BodyTree, UnreadableBodyError> {
         if source.len() > SOURCE_BYTES_MAX {
-            return Err(Unreadable::too_large("the body is larger than 1 GiB"));
+            return Err(UnreadableBodyError::too_large("the body is larger than 1 GiB"));
         }
         let mut nodes = Vec::with_capacity(4 + source.len().min(4096) / 12);
-        nodes.push(Node {
-            name: Span::default(),
-            content: Content::List { end: 1 },
+        nodes.push(BodyNode {
+            name: BodySpan::default(),
+            content: NodeContent::List { end: 1 },
         });
-        Ok(Tree { nodes, charset })
+        Ok(BodyTree { nodes, charset })
     }
 
     #[inline]
-    pub(super) fn push(&mut self, name: Span, content: Content) -> NodeId {
-        let id = self.nodes.len() as NodeId;
-        self.nodes.push(Node { name, content });
+    pub(super) fn push(&mut self, name: BodySpan, content: NodeContent) -> BodyNodeId {
+        let id = self.nodes.len() as BodyNodeId;
+        self.nodes.push(BodyNode { name, content });
         id
     }
 
     /// Makes all nodes after `id` its descendants.
-    pub(super) fn close(&mut self, id: NodeId) {
-        let next = self.nodes.len() as NodeId;
-        if let Content::List { end } | Content::Object { end } | Content::Element { end, .. } =
+    pub(super) fn close(&mut self, id: BodyNodeId) {
+        let next = self.nodes.len() as BodyNodeId;
+        if let NodeContent::List { end } | NodeContent::Object { end } | NodeContent::Element { end, .. } =
             &mut self.nodes[id as usize].content
         {
             *end = next;
         }
     }
 
-    pub(super) fn node(&self, id: NodeId) -> &Node {
+    pub(super) fn node(&self, id: BodyNodeId) -> &BodyNode {
         &self.nodes[id as usize]
     }
 
     /// The first node after `id` and its descendants.
-    pub(super) fn end(&self, id: NodeId) -> NodeId {
+    pub(super) fn end(&self, id: BodyNodeId) -> BodyNodeId {
         match self.node(id).content {
-            Content::List { end } | Content::Object { end } | Content::Element { end, .. } => end,
+            NodeContent::List { end } | NodeContent::Object { end } | NodeContent::Element { end, .. } => end,
             _ => id + 1,
         }
     }
 
-    pub(super) fn children(&self, id: NodeId) -> impl Iterator<Item = NodeId> {
+    pub(super) fn children(&self, id: BodyNodeId) -> impl Iterator<Item = BodyNodeId> {
         let end = self.end(id);
         let if_inside = move |child| (child < end).then_some(child);
         iter::successors(if_inside(id + 1), move |child| if_inside(self.end(*child)))
     }
 
     /// The parent of an XML element. Other nodes have none.
-    pub(super) fn parent(&self, id: NodeId) -> Option<NodeId> {
+    pub(super) fn parent(&self, id: BodyNodeId) -> Option<BodyNodeId> {
         match self.node(id).content {
-            Content::Element { parent, .. } => Some(parent),
+            NodeContent::Element { parent, .. } => Some(parent),
             _ => None,
         }
     }
 
-    pub(super) fn is_element(&self, id: NodeId) -> bool {
+    pub(super) fn is_element(&self, id: BodyNodeId) -> bool {
         self.parent(id).is_some()
     }
 }
 
-impl Span {
-    pub(super) fn new(range: Range<usize>) -> Span {
-        Span {
+impl BodySpan {
+    pub(super) fn new(range: Range<usize>) -> BodySpan {
+        BodySpan {
             start: range.start as u32,
             end: range.end as u32,
         }
     }
 
     /// The place of `part`, which is empty or a slice of `source`.
-    pub(super) fn locate(part: &[u8], source: &[u8]) -> Span {
+    pub(super) fn locate(part: &[u8], source: &[u8]) -> BodySpan {
         let Some(first) = part.first() else {
-            return Span::default();
+            return BodySpan::default();
         };
         let start = source
             .element_offset(first)
             .expect("a reader only slices its source");
-        Span::new(start..start + part.len())
+        BodySpan::new(start..start + part.len())
     }
 
     pub(super) fn of(self, source: &[u8]) -> &[u8] {

@@ -12,11 +12,11 @@ use quick_xml::events::attributes::{Attribute, Attributes};
 use quick_xml::events::{BytesDecl, BytesStart, Event};
 use smallvec::SmallVec;
 
-use super::charset::{self, Charset, Label};
-use super::tree::{Content, DEPTH_MAX, NodeId, ROOT, Span, Tree};
-use super::unreadable::Unreadable;
+use super::charset::{self, Charset, CharsetLabel};
+use super::tree::{BodyNodeId, BodySpan, BodyTree, DEPTH_MAX, NodeContent, ROOT};
+use super::unreadable::UnreadableBodyError;
 
-pub(super) fn read(source: &[u8], charset: Charset) -> Result<Tree, Unreadable> {
+pub(super) fn read(source: &[u8], charset: Charset) -> Result<BodyTree, UnreadableBodyError> {
     if let Some(at) = source.iter().position(|byte| !is_character(char::from(*byte))) {
         return Err(ill_formed("it has a control character").at_offset(source, at));
     }
@@ -24,24 +24,24 @@ pub(super) fn read(source: &[u8], charset: Charset) -> Result<Tree, Unreadable> 
     let mut reader = Reader::from_reader(source);
     reader.config_mut().check_comments = true;
     // quick-xml skips the mark, and doesn't count it.
-    let mark_length = source.len() - charset::without_mark(source).len();
-    let mut end = mark_length;
+    let bom_length = source.len() - charset::without_bom(source).len();
+    let mut end = bom_length;
     loop {
         let start = end;
         let event = reader.read_event();
-        end = mark_length + reader.buffer_position() as usize;
-        let with_place = |error: Unreadable| error.at_offset(source, start);
+        end = bom_length + reader.buffer_position() as usize;
+        let with_place = |error: UnreadableBodyError| error.at_offset(source, start);
         match event.map_err(explain).map_err(with_place)? {
             Event::Eof => return builder.finish().map_err(with_place),
             // `label` has checked it.
-            Event::Decl(_) if start == mark_length => {}
+            Event::Decl(_) if start == bom_length => {}
             event => builder.add(&event, &source[start..end]).map_err(with_place)?,
         }
     }
 }
 
 /// The character set in the XML declaration.
-pub(super) fn label(source: &[u8]) -> Result<Option<Label>, Unreadable> {
+pub(super) fn label(source: &[u8]) -> Result<Option<CharsetLabel>, UnreadableBodyError> {
     let Ok(Event::Decl(declaration)) = Reader::from_reader(source).read_event() else {
         return Ok(None);
     };
@@ -49,12 +49,16 @@ pub(super) fn label(source: &[u8]) -> Result<Option<Label>, Unreadable> {
         return Err(ill_formed("its declaration is invalid").at_offset(source, 0));
     }
     let name = declaration.encoding().and_then(Result::ok);
-    name.as_deref().map(Label::named).transpose()
+    name.as_deref().map(CharsetLabel::named).transpose()
 }
 
 /// The characters that a node with text stands for, as XML 1.0 defines them. Other nodes have none.
-pub(super) fn decode(content: Content, source: &[u8], charset: Charset) -> Result<Cow<'_, str>, Unreadable> {
-    let (Content::Attribute(span) | Content::Text(span) | Content::CData(span)) = content else {
+pub(super) fn decode(
+    content: NodeContent,
+    source: &[u8],
+    charset: Charset,
+) -> Result<Cow<'_, str>, UnreadableBodyError> {
+    let (NodeContent::Attribute(span) | NodeContent::Text(span) | NodeContent::CData(span)) = content else {
         return Ok(Cow::Borrowed(""));
     };
     let text = charset.decode(span.of(source))?;
@@ -63,26 +67,26 @@ pub(super) fn decode(content: Content, source: &[u8], charset: Charset) -> Resul
     }
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     Ok(Cow::Owned(match content {
-        Content::Attribute(_) => unescape(&text.replace(['\t', '\n'], " "))?.into_owned(),
-        Content::Text(_) => unescape(&text)?.into_owned(),
+        NodeContent::Attribute(_) => unescape(&text.replace(['\t', '\n'], " "))?.into_owned(),
+        NodeContent::Text(_) => unescape(&text)?.into_owned(),
         _ => text,
     }))
 }
 
 struct XmlBuilder<'s> {
     source: &'s [u8],
-    tree: Tree,
+    tree: BodyTree,
     /// The innermost element that has not ended, or [`ROOT`].
-    open: NodeId,
+    open: BodyNodeId,
     depth: usize,
     has_root: bool,
 }
 
 impl<'s> XmlBuilder<'s> {
-    fn new(source: &'s [u8], charset: Charset) -> Result<XmlBuilder<'s>, Unreadable> {
+    fn new(source: &'s [u8], charset: Charset) -> Result<XmlBuilder<'s>, UnreadableBodyError> {
         Ok(XmlBuilder {
             source,
-            tree: Tree::new(source, charset)?,
+            tree: BodyTree::new(source, charset)?,
             open: ROOT,
             depth: 0,
             has_root: false,
@@ -90,7 +94,7 @@ impl<'s> XmlBuilder<'s> {
     }
 
     /// `written` is the whole event in the source.
-    fn add(&mut self, event: &Event<'_>, written: &[u8]) -> Result<(), Unreadable> {
+    fn add(&mut self, event: &Event<'_>, written: &[u8]) -> Result<(), UnreadableBodyError> {
         match event {
             Event::Start(tag) => self.start(tag),
             Event::Empty(tag) => self.start(tag).map(|()| self.end()),
@@ -100,36 +104,36 @@ impl<'s> XmlBuilder<'s> {
             }
             Event::Text(_) if self.open == ROOT && written.trim_ascii().is_empty() => Ok(()),
             Event::Text(_) if memmem::find(written, b"]]>").is_some() => Err(ill_formed("a text has ]]>")),
-            Event::Text(_) => self.text(Content::Text(self.locate(written))),
+            Event::Text(_) => self.text(NodeContent::Text(self.locate(written))),
             Event::GeneralRef(_) => {
-                check_references(written).and(self.text(Content::Text(self.locate(written))))
+                check_references(written).and(self.text(NodeContent::Text(self.locate(written))))
             }
-            Event::CData(text) => self.text(Content::CData(self.locate(text))),
+            Event::CData(text) => self.text(NodeContent::CData(self.locate(text))),
             Event::PI(instruction) => self.local_name(instruction.target()).map(drop),
             Event::Comment(_) | Event::Eof => Ok(()),
             Event::Decl(_) => Err(ill_formed("its declaration is not at the start")),
-            Event::DocType(_) => Err(Unreadable::new("the gate reads no XML with a DOCTYPE")),
+            Event::DocType(_) => Err(UnreadableBodyError::new("the gate reads no XML with a DOCTYPE")),
         }
     }
 
-    fn start(&mut self, tag: &BytesStart<'_>) -> Result<(), Unreadable> {
+    fn start(&mut self, tag: &BytesStart<'_>) -> Result<(), UnreadableBodyError> {
         if self.open == ROOT && self.has_root {
             return Err(ill_formed("it has a second root element"));
         }
         if self.depth == DEPTH_MAX {
-            return Err(Unreadable::new(format_args!(
+            return Err(UnreadableBodyError::new(format_args!(
                 "the XML is nested deeper than {DEPTH_MAX} levels"
             )));
         }
         let name = self.local_name(tag.name().as_ref())?;
         let parent = self.open;
-        self.open = self.tree.push(name, Content::Element { end: 0, parent });
+        self.open = self.tree.push(name, NodeContent::Element { end: 0, parent });
         self.depth += 1;
         self.has_root = true;
         self.attributes(tag)
     }
 
-    fn attributes(&mut self, tag: &BytesStart<'_>) -> Result<(), Unreadable> {
+    fn attributes(&mut self, tag: &BytesStart<'_>) -> Result<(), UnreadableBodyError> {
         let mut names = SmallVec::<[&[u8]; 8]>::new();
         for attribute in tag.attributes().with_checks(false) {
             let attribute = attribute.map_err(|_| ill_formed("an attribute is not name=\"value\""))?;
@@ -143,7 +147,7 @@ impl<'s> XmlBuilder<'s> {
         Ok(())
     }
 
-    fn attribute(&mut self, attribute: &Attribute<'_>) -> Result<(), Unreadable> {
+    fn attribute(&mut self, attribute: &Attribute<'_>) -> Result<(), UnreadableBodyError> {
         let name = self.local_name(attribute.key.as_ref())?;
         let before = self.locate(attribute.key.as_ref()).before(self.source);
         if !before.last().is_some_and(u8::is_ascii_whitespace) || attribute.value.contains(&b'<') {
@@ -152,7 +156,7 @@ impl<'s> XmlBuilder<'s> {
         check_references(&attribute.value)?;
         if attribute.key.as_namespace_binding().is_none() {
             self.tree
-                .push(name, Content::Attribute(self.locate(&attribute.value)));
+                .push(name, NodeContent::Attribute(self.locate(&attribute.value)));
         }
         Ok(())
     }
@@ -164,15 +168,15 @@ impl<'s> XmlBuilder<'s> {
         self.depth -= 1;
     }
 
-    fn text(&mut self, content: Content) -> Result<(), Unreadable> {
+    fn text(&mut self, content: NodeContent) -> Result<(), UnreadableBodyError> {
         if self.open == ROOT {
             return Err(ill_formed("it has text outside its root element"));
         }
-        self.tree.push(Span::default(), content);
+        self.tree.push(BodySpan::default(), content);
         Ok(())
     }
 
-    fn finish(mut self) -> Result<Tree, Unreadable> {
+    fn finish(mut self) -> Result<BodyTree, UnreadableBodyError> {
         if self.open != ROOT || !self.has_root {
             return Err(ill_formed("it ends too early"));
         }
@@ -180,11 +184,11 @@ impl<'s> XmlBuilder<'s> {
         Ok(self.tree)
     }
 
-    fn local_name(&self, name: &[u8]) -> Result<Span, Unreadable> {
+    fn local_name(&self, name: &[u8]) -> Result<BodySpan, UnreadableBodyError> {
         let mut parts = name.rsplitn(2, |byte| *byte == b':');
         let local = parts.next().unwrap_or_default();
         if !is_name(local) || !parts.all(is_name) {
-            return Err(Unreadable::about(
+            return Err(UnreadableBodyError::about(
                 "the body is not XML: it has the invalid name",
                 name,
             ));
@@ -192,8 +196,8 @@ impl<'s> XmlBuilder<'s> {
         Ok(self.locate(local))
     }
 
-    fn locate(&self, part: &[u8]) -> Span {
-        Span::locate(part, self.source)
+    fn locate(&self, part: &[u8]) -> BodySpan {
+        BodySpan::locate(part, self.source)
     }
 }
 
@@ -215,18 +219,18 @@ fn is_valid_declaration(declaration: &BytesDecl<'_>) -> bool {
     declaration.version().is_ok() && attributes.is_ok_and(|all| all.into_iter().all(is_next))
 }
 
-fn check_references(text: &[u8]) -> Result<(), Unreadable> {
+fn check_references(text: &[u8]) -> Result<(), UnreadableBodyError> {
     if text.contains(&b'&') {
         unescape(&String::from_utf8_lossy(text))?;
     }
     Ok(())
 }
 
-fn unescape(text: &str) -> Result<Cow<'_, str>, Unreadable> {
+fn unescape(text: &str) -> Result<Cow<'_, str>, UnreadableBodyError> {
     let resolved = unescape_with(text, resolve_xml_entity).ok();
     let valid = resolved.filter(|resolved| resolved.chars().all(is_character));
     valid.ok_or_else(|| {
-        Unreadable::about(
+        UnreadableBodyError::about(
             "the body is not XML: it has an unknown reference in",
             text.as_bytes(),
         )
@@ -238,7 +242,7 @@ fn is_character(character: char) -> bool {
 }
 
 /// The texts of quick-xml can quote any amount of the body.
-fn explain(error: quick_xml::Error) -> Unreadable {
+fn explain(error: quick_xml::Error) -> UnreadableBodyError {
     use quick_xml::errors::IllFormedError::{MismatchedEndTag, UnclosedReference, UnmatchedEndTag};
     ill_formed(match error {
         quick_xml::Error::IllFormed(MismatchedEndTag { .. } | UnmatchedEndTag(_)) => {
@@ -249,6 +253,6 @@ fn explain(error: quick_xml::Error) -> Unreadable {
     })
 }
 
-fn ill_formed(cause: &str) -> Unreadable {
-    Unreadable::new(format_args!("the body is not XML: {cause}"))
+fn ill_formed(cause: &str) -> UnreadableBodyError {
+    UnreadableBodyError::new(format_args!("the body is not XML: {cause}"))
 }

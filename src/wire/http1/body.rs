@@ -6,7 +6,7 @@ mod lenient;
 use std::ops::Range;
 
 use self::lenient::Leniency;
-use super::Framing;
+use super::BodyFraming;
 use super::fields::is_forbidden_in_trailers;
 use super::head::{ends_lines_with_crlf, find_head_end};
 
@@ -19,7 +19,7 @@ const TRAILERS_MAX: usize = 64;
 
 /// What the next bytes of a body are. Positions are in the buffer that was given.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Piece {
+pub enum BodyPiece {
     /// Payload at `skip..skip + len`, where `len` > 0. The caller drops `skip + len` bytes after it has taken
     /// the payload.
     Data {
@@ -44,7 +44,7 @@ pub enum Piece {
 
 /// A body that can't be read on. Where the next message starts is unknown: the connection must be closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum BodyError {
+pub enum BodyFramingError {
     /// A chunk's line or its end.
     #[error("a malformed chunk: {0}")]
     Chunk(&'static str),
@@ -60,7 +60,7 @@ pub enum BodyError {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State {
+enum BodyReaderState {
     /// Payload of which so many bytes are to come: the whole body, or one chunk.
     Payload {
         left: u64,
@@ -90,19 +90,19 @@ enum State {
     Done,
 }
 
-impl State {
-    fn after_size_line(size: u64) -> State {
+impl BodyReaderState {
+    fn after_size_line(size: u64) -> BodyReaderState {
         match size {
-            0 => State::Trailers { seen: 0 },
-            left => State::Payload { left, in_chunk: true },
+            0 => BodyReaderState::Trailers { seen: 0 },
+            left => BodyReaderState::Payload { left, in_chunk: true },
         }
     }
 }
 
-/// Reads one body. [`Piece`] says what to do after each [`BodyReader::next`].
+/// Reads one body. [`BodyPiece`] says what to do after each [`BodyReader::next`].
 #[derive(Clone, Debug)]
 pub struct BodyReader {
-    state: State,
+    state: BodyReaderState,
     trailer_bytes_max: usize,
     extension_bytes: u32,
     leniency: Leniency,
@@ -111,15 +111,15 @@ pub struct BodyReader {
 impl BodyReader {
     /// A reader for a body with this framing. Its trailer section may have `trailer_bytes_max` bytes.
     #[must_use]
-    pub fn new(framing: Framing, trailer_bytes_max: usize) -> BodyReader {
+    pub fn new(framing: BodyFraming, trailer_bytes_max: usize) -> BodyReader {
         let state = match framing {
-            Framing::None | Framing::Length(0) => State::Done,
-            Framing::Length(left) => State::Payload {
+            BodyFraming::None | BodyFraming::Length(0) => BodyReaderState::Done,
+            BodyFraming::Length(left) => BodyReaderState::Payload {
                 left,
                 in_chunk: false,
             },
-            Framing::Chunked => State::Size { digits: 0, size: 0 },
-            Framing::UntilClose => State::UntilClose,
+            BodyFraming::Chunked => BodyReaderState::Size { digits: 0, size: 0 },
+            BodyFraming::UntilClose => BodyReaderState::UntilClose,
         };
         BodyReader {
             state,
@@ -132,18 +132,18 @@ impl BodyReader {
     /// Whether the body is over.
     #[must_use]
     pub fn is_done(&self) -> bool {
-        self.state == State::Done
+        self.state == BodyReaderState::Done
     }
 
     /// The payload that is still to come; `None` if the framing doesn't tell.
     #[must_use]
     pub fn remaining(&self) -> Option<u64> {
         match self.state {
-            State::Payload {
+            BodyReaderState::Payload {
                 left,
                 in_chunk: false,
             } => Some(left),
-            State::Done => Some(0),
+            BodyReaderState::Done => Some(0),
             _ => None,
         }
     }
@@ -152,18 +152,18 @@ impl BodyReader {
     #[must_use]
     pub fn payload_ahead(&self) -> usize {
         match self.state {
-            State::Payload { left, .. } => usize::try_from(left).unwrap_or(usize::MAX),
+            BodyReaderState::Payload { left, .. } => usize::try_from(left).unwrap_or(usize::MAX),
             _ => 0,
         }
     }
 
     /// Notes that the caller has taken `len` bytes of [`BodyReader::payload_ahead`] without showing them.
     pub fn pass(&mut self, len: usize) {
-        if let State::Payload { left, in_chunk } = self.state {
+        if let BodyReaderState::Payload { left, in_chunk } = self.state {
             self.state = match (left - len as u64, in_chunk) {
-                (0, true) => State::PayloadCr,
-                (0, false) => State::Done,
-                (left, _) => State::Payload { left, in_chunk },
+                (0, true) => BodyReaderState::PayloadCr,
+                (0, false) => BodyReaderState::Done,
+                (left, _) => BodyReaderState::Payload { left, in_chunk },
             };
         }
     }
@@ -171,42 +171,42 @@ impl BodyReader {
     /// Notes that the connection has ended.
     ///
     /// # Errors
-    /// [`BodyError::BrokenOff`] if the body was not over.
-    pub fn finish(&mut self) -> Result<(), BodyError> {
-        if !matches!(self.state, State::Done | State::UntilClose) {
-            return Err(BodyError::BrokenOff);
+    /// [`BodyFramingError::BrokenOff`] if the body was not over.
+    pub fn finish(&mut self) -> Result<(), BodyFramingError> {
+        if !matches!(self.state, BodyReaderState::Done | BodyReaderState::UntilClose) {
+            return Err(BodyFramingError::BrokenOff);
         }
-        self.state = State::Done;
+        self.state = BodyReaderState::Done;
         Ok(())
     }
 
     /// Reads on. `buf` holds the bytes that follow those which the caller has dropped.
     ///
     /// # Errors
-    /// [`BodyError`] for malformed chunks and trailers; the reader must not be used afterwards.
-    pub fn next(&mut self, buf: &[u8]) -> Result<Piece, BodyError> {
+    /// [`BodyFramingError`] for malformed chunks and trailers; the reader must not be used afterwards.
+    pub fn next(&mut self, buf: &[u8]) -> Result<BodyPiece, BodyFramingError> {
         let mut at = 0;
         loop {
             match self.state {
-                State::Done => {
-                    return Ok(Piece::End {
+                BodyReaderState::Done => {
+                    return Ok(BodyPiece::End {
                         consumed: at,
                         trailers: at..at,
                     });
                 }
-                State::Trailers { seen } => return self.trailers(buf, at, seen),
-                _ if at == buf.len() => return Ok(Piece::NeedMore { skip: at }),
-                State::UntilClose => {
-                    return Ok(Piece::Data {
+                BodyReaderState::Trailers { seen } => return self.trailers(buf, at, seen),
+                _ if at == buf.len() => return Ok(BodyPiece::NeedMore { skip: at }),
+                BodyReaderState::UntilClose => {
+                    return Ok(BodyPiece::Data {
                         skip: at,
                         len: buf.len() - at,
                     });
                 }
-                State::Payload { left, .. } => {
+                BodyReaderState::Payload { left, .. } => {
                     let available = buf.len() - at;
                     let len = usize::try_from(left).map_or(available, |left| left.min(available));
                     self.pass(len);
-                    return Ok(Piece::Data { skip: at, len });
+                    return Ok(BodyPiece::Data { skip: at, len });
                 }
                 _ => {
                     self.state = match self.framing_byte(buf[at]) {
@@ -220,73 +220,81 @@ impl BodyReader {
     }
 
     /// One byte between payloads.
-    fn framing_byte(&mut self, byte: u8) -> Result<State, BodyError> {
+    fn framing_byte(&mut self, byte: u8) -> Result<BodyReaderState, BodyFramingError> {
         match (self.state, byte) {
-            (State::Size { digits, size }, _) if let Some(digit) = char::from(byte).to_digit(16) => {
+            (BodyReaderState::Size { digits, size }, _)
+                if let Some(digit) = char::from(byte).to_digit(16) =>
+            {
                 // Smaller than 2^59 before this digit: smaller than 2^63 with it.
                 if digits == 16 || size >> 59 != 0 {
-                    return Err(BodyError::Chunk("the size is too large"));
+                    return Err(BodyFramingError::Chunk("the size is too large"));
                 }
-                Ok(State::Size {
+                Ok(BodyReaderState::Size {
                     digits: digits + 1,
                     size: size << 4 | u64::from(digit),
                 })
             }
-            (State::Size { digits: 0, .. }, _) => Err(BodyError::Chunk("no size")),
-            (State::Size { size, .. } | State::Extension { size, .. }, b'\r') => Ok(State::SizeLf { size }),
-            (State::Size { size, .. }, b';') => self.extension_byte(size, 0),
-            (State::Size { .. } | State::Blanks { .. }, _) => {
-                Err(BodyError::Chunk("a size that is not hexadecimal"))
+            (BodyReaderState::Size { digits: 0, .. }, _) => Err(BodyFramingError::Chunk("no size")),
+            (BodyReaderState::Size { size, .. } | BodyReaderState::Extension { size, .. }, b'\r') => {
+                Ok(BodyReaderState::SizeLf { size })
             }
-            (State::Extension { size, bytes }, b'\t' | b' '..=b'~') => self.extension_byte(size, bytes),
-            (State::Extension { .. }, _) => Err(BodyError::Chunk("a control byte in an extension")),
-            (State::SizeLf { size }, b'\n') => Ok(State::after_size_line(size)),
-            (State::PayloadCr, b'\r') => Ok(State::PayloadLf),
-            (State::PayloadLf, b'\n') => Ok(State::Size { digits: 0, size: 0 }),
-            (State::SizeLf { .. } | State::PayloadCr | State::PayloadLf, _) => {
-                Err(BodyError::Chunk("CRLF expected"))
+            (BodyReaderState::Size { size, .. }, b';') => self.extension_byte(size, 0),
+            (BodyReaderState::Size { .. } | BodyReaderState::Blanks { .. }, _) => {
+                Err(BodyFramingError::Chunk("a size that is not hexadecimal"))
+            }
+            (BodyReaderState::Extension { size, bytes }, b'\t' | b' '..=b'~') => {
+                self.extension_byte(size, bytes)
+            }
+            (BodyReaderState::Extension { .. }, _) => {
+                Err(BodyFramingError::Chunk("a control byte in an extension"))
+            }
+            (BodyReaderState::SizeLf { size }, b'\n') => Ok(BodyReaderState::after_size_line(size)),
+            (BodyReaderState::PayloadCr, b'\r') => Ok(BodyReaderState::PayloadLf),
+            (BodyReaderState::PayloadLf, b'\n') => Ok(BodyReaderState::Size { digits: 0, size: 0 }),
+            (BodyReaderState::SizeLf { .. } | BodyReaderState::PayloadCr | BodyReaderState::PayloadLf, _) => {
+                Err(BodyFramingError::Chunk("CRLF expected"))
             }
             (_, _) => unreachable!("payload and trailers are taken in `next`"),
         }
     }
 
-    fn extension_byte(&mut self, size: u64, bytes: u32) -> Result<State, BodyError> {
+    fn extension_byte(&mut self, size: u64, bytes: u32) -> Result<BodyReaderState, BodyFramingError> {
         self.extension_bytes += 1;
         if bytes == EXTENSION_MAX || self.extension_bytes > EXTENSIONS_MAX {
-            return Err(BodyError::Chunk("an extension is too long"));
+            return Err(BodyFramingError::Chunk("an extension is too long"));
         }
-        Ok(State::Extension {
+        Ok(BodyReaderState::Extension {
             size,
             bytes: bytes + 1,
         })
     }
 
     /// Reads the trailer section, which starts at `at`. An earlier call has looked at its first `seen` bytes.
-    fn trailers(&mut self, buf: &[u8], at: usize, seen: usize) -> Result<Piece, BodyError> {
+    fn trailers(&mut self, buf: &[u8], at: usize, seen: usize) -> Result<BodyPiece, BodyFramingError> {
         let section = &buf[at..];
         if section.starts_with(b"\r\n") {
-            self.state = State::Done;
-            return Ok(Piece::End {
+            self.state = BodyReaderState::Done;
+            return Ok(BodyPiece::End {
                 consumed: at + 2,
                 trailers: at..at,
             });
         }
         if section.first() == Some(&b'\n') {
-            return self.odd_trailers(&section[..1], at, BodyError::Trailer("a bare LF"));
+            return self.odd_trailers(&section[..1], at, BodyFramingError::Trailer("a bare LF"));
         }
         let end = find_head_end(section, seen);
         if end.unwrap_or(section.len()) > self.trailer_bytes_max {
-            return Err(BodyError::TrailersTooLong);
+            return Err(BodyFramingError::TrailersTooLong);
         }
         let Some(end) = end else {
-            self.state = State::Trailers { seen: section.len() };
-            return Ok(Piece::NeedMore { skip: at });
+            self.state = BodyReaderState::Trailers { seen: section.len() };
+            return Ok(BodyPiece::NeedMore { skip: at });
         };
         if let Err(error) = check_trailers(&section[..end]) {
             return self.odd_trailers(&section[..end], at, error);
         }
-        self.state = State::Done;
-        Ok(Piece::End {
+        self.state = BodyReaderState::Done;
+        Ok(BodyPiece::End {
             consumed: at + end,
             trailers: at..at + end - 2,
         })
@@ -296,21 +304,23 @@ impl BodyReader {
 /// Checks a whole trailer section, with the empty line that ends it.
 ///
 /// # Errors
-/// [`BodyError`] for a malformed field, and for a field that must not stand there.
-pub fn check_trailers(section: &[u8]) -> Result<(), BodyError> {
+/// [`BodyFramingError`] for a malformed field, and for a field that must not stand there.
+pub fn check_trailers(section: &[u8]) -> Result<(), BodyFramingError> {
     let mut room = [httparse::EMPTY_HEADER; TRAILERS_MAX];
     let fields = match httparse::parse_headers(section, &mut room) {
         Ok(httparse::Status::Complete((length, fields))) if length == section.len() => fields,
-        Ok(_) => return Err(BodyError::Trailer("it is incomplete")),
-        Err(httparse::Error::TooManyHeaders) => return Err(BodyError::TrailersTooLong),
-        Err(_) => return Err(BodyError::Trailer("a malformed field")),
+        Ok(_) => return Err(BodyFramingError::Trailer("it is incomplete")),
+        Err(httparse::Error::TooManyHeaders) => return Err(BodyFramingError::TrailersTooLong),
+        Err(_) => return Err(BodyFramingError::Trailer("a malformed field")),
     };
     // For each field the end of the line before it is checked, and the first field has no such line.
     if !ends_lines_with_crlf(section, fields.get(1..).unwrap_or_default()) {
-        return Err(BodyError::Trailer("a bare LF"));
+        return Err(BodyFramingError::Trailer("a bare LF"));
     }
     match fields.iter().any(|field| is_forbidden_in_trailers(field.name)) {
-        true => Err(BodyError::Trailer("a field that is only allowed as a header")),
+        true => Err(BodyFramingError::Trailer(
+            "a field that is only allowed as a header",
+        )),
         false => Ok(()),
     }
 }

@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use super::head::{line_end, line_start};
 use super::target::read_host;
-use super::{Framing, HeadError, Version};
+use super::{BodyFraming, HeadError, HttpVersion};
 use crate::base::field::{is_named, overridden_by, same_variable};
 
 /// Fields that a Connection field may name; real ones name two or three.
@@ -14,7 +14,7 @@ const NAMED_MAX: usize = 32;
 
 /// What one pass over the fields of a head found.
 #[derive(Debug, Default)]
-pub(super) struct Found<'b> {
+pub(super) struct HopFields<'b> {
     pub host: Option<&'b str>,
     pub length: Option<u64>,
     pub chunked: bool,
@@ -37,13 +37,13 @@ pub(super) struct Found<'b> {
 
 /// Which end wrote the head.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Side {
+pub(super) enum MessageSide {
     Request,
     Response,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum HopFieldKind {
     Plain,
     Host,
     ContentLength,
@@ -60,30 +60,30 @@ enum Kind {
     ForwardedProto,
 }
 
-fn kind(name: &str) -> Kind {
+fn kind(name: &str) -> HopFieldKind {
     let is = |known: &str| name.eq_ignore_ascii_case(known);
     match name.len() {
-        2 if is("te") => Kind::OtherHopByHop,
-        4 if is("host") => Kind::Host,
-        6 if is("expect") => Kind::Expect,
-        7 if is("upgrade") => Kind::Upgrade,
-        10 if is("connection") => Kind::Connection,
-        10 if is("keep-alive") => Kind::OtherHopByHop,
-        13 if is("authorization") => Kind::Auth,
-        14 if is_named(name, b"content-length") => Kind::ContentLength,
-        14 if is("http2-settings") => Kind::OtherHopByHop,
-        14 if same_variable(name, "content-length") => Kind::Disguised,
-        15 if is("fencegate-login") => Kind::Gate,
-        16 if is("fencegate-reason") || is("fencegate-access") => Kind::Gate,
-        16 if is("proxy-connection") => Kind::OtherHopByHop,
-        16 if is("www-authenticate") => Kind::Auth,
-        17 if is("fencegate-fencing") => Kind::Gate,
-        17 if is("transfer-encoding") => Kind::TransferEncoding,
-        17 if same_variable(name, "transfer-encoding") => Kind::Disguised,
-        17 if is("x-forwarded-proto") => Kind::ForwardedProto,
-        18 if is("fencegate-resource") => Kind::Gate,
-        21 if is("fencing-token-highest") => Kind::Gate,
-        _ => Kind::Plain,
+        2 if is("te") => HopFieldKind::OtherHopByHop,
+        4 if is("host") => HopFieldKind::Host,
+        6 if is("expect") => HopFieldKind::Expect,
+        7 if is("upgrade") => HopFieldKind::Upgrade,
+        10 if is("connection") => HopFieldKind::Connection,
+        10 if is("keep-alive") => HopFieldKind::OtherHopByHop,
+        13 if is("authorization") => HopFieldKind::Auth,
+        14 if is_named(name, b"content-length") => HopFieldKind::ContentLength,
+        14 if is("http2-settings") => HopFieldKind::OtherHopByHop,
+        14 if same_variable(name, "content-length") => HopFieldKind::Disguised,
+        15 if is("fencegate-login") => HopFieldKind::Gate,
+        16 if is("fencegate-reason") || is("fencegate-access") => HopFieldKind::Gate,
+        16 if is("proxy-connection") => HopFieldKind::OtherHopByHop,
+        16 if is("www-authenticate") => HopFieldKind::Auth,
+        17 if is("fencegate-fencing") => HopFieldKind::Gate,
+        17 if is("transfer-encoding") => HopFieldKind::TransferEncoding,
+        17 if same_variable(name, "transfer-encoding") => HopFieldKind::Disguised,
+        17 if is("x-forwarded-proto") => HopFieldKind::ForwardedProto,
+        18 if is("fencegate-resource") => HopFieldKind::Gate,
+        21 if is("fencing-token-highest") => HopFieldKind::Gate,
+        _ => HopFieldKind::Plain,
     }
 }
 
@@ -92,7 +92,7 @@ fn kind(name: &str) -> Kind {
 pub(super) fn is_forbidden_in_trailers(name: &str) -> bool {
     const OF_THE_HEAD: [&str; 4] = ["trailer", "content-encoding", "content-range", "destination"];
     match kind(name) {
-        Kind::Plain | Kind::Gate | Kind::ForwardedProto => {
+        HopFieldKind::Plain | HopFieldKind::Gate | HopFieldKind::ForwardedProto => {
             overridden_by(name).is_some() || OF_THE_HEAD.iter().any(|known| same_variable(name, known))
         }
         _ => true,
@@ -107,84 +107,92 @@ pub(super) fn bad(detail: &'static str) -> HeadError {
 pub(super) fn read_fields<'b>(
     raw: &'b [u8],
     fields: &[Header<'b>],
-    side: Side,
-    version: Version,
-) -> Result<Found<'b>, HeadError> {
-    let mut found = Found::default();
+    side: MessageSide,
+    version: HttpVersion,
+) -> Result<HopFields<'b>, HeadError> {
+    let mut hop_fields = HopFields::default();
     for (index, field) in fields.iter().enumerate() {
         let kind = kind(field.name);
-        if kind == Kind::Plain {
+        if kind == HopFieldKind::Plain {
             continue;
         }
-        if side == Side::Request
-            && matches!(kind, Kind::ContentLength | Kind::TransferEncoding)
+        if side == MessageSide::Request
+            && matches!(kind, HopFieldKind::ContentLength | HopFieldKind::TransferEncoding)
             && has_more_space(raw, fields, index)
         {
-            if kind == Kind::TransferEncoding {
+            if kind == HopFieldKind::TransferEncoding {
                 // No client writes that by accident.
                 return Err(bad("stray whitespace in a Transfer-Encoding field"));
             }
-            found.dropped.push(index_of(index));
-            found.restates_length = true;
+            hop_fields.dropped.push(index_of(index));
+            hop_fields.restates_length = true;
         }
-        if found.take(kind, field.value, side, version)? {
-            found.dropped.push(index_of(index));
+        if hop_fields.take(kind, field.value, side, version)? {
+            hop_fields.dropped.push(index_of(index));
         }
     }
-    if found.chunked && found.length.is_some() {
+    if hop_fields.chunked && hop_fields.length.is_some() {
         return Err(bad("Content-Length together with Transfer-Encoding"));
     }
-    found.drop_named(fields);
-    Ok(found)
+    hop_fields.drop_named(fields);
+    Ok(hop_fields)
 }
 
 fn index_of(index: usize) -> u16 {
     u16::try_from(index).expect("the storage's limit keeps the number of fields in 16 bits")
 }
 
-impl<'b> Found<'b> {
+impl<'b> HopFields<'b> {
     /// Takes one field that is not plain. True if it ends at this hop.
-    fn take(&mut self, kind: Kind, value: &'b [u8], side: Side, version: Version) -> Result<bool, HeadError> {
+    fn take(
+        &mut self,
+        kind: HopFieldKind,
+        value: &'b [u8],
+        side: MessageSide,
+        version: HttpVersion,
+    ) -> Result<bool, HeadError> {
         match (kind, side) {
-            (Kind::Host, Side::Request) => {
+            (HopFieldKind::Host, MessageSide::Request) => {
                 let host = read_host(value).map_err(bad)?;
                 if self.host.replace(host).is_some() {
                     return Err(bad("more than one Host"));
                 }
             }
-            (Kind::ContentLength, _) => {
+            (HopFieldKind::ContentLength, _) => {
                 let length = read_length(value)?;
                 if self.length.replace(length).is_some() {
                     return Err(bad("more than one Content-Length"));
                 }
             }
-            (Kind::TransferEncoding, _) => self.take_coding(value, version)?,
-            (Kind::Disguised, Side::Request) => {
+            (HopFieldKind::TransferEncoding, _) => self.take_coding(value, version)?,
+            (HopFieldKind::Disguised, MessageSide::Request) => {
                 return Err(bad(
                     "a field name looks like Content-Length or Transfer-Encoding, with another character in place of the -",
                 ));
             }
-            (Kind::Connection, _) => {
+            (HopFieldKind::Connection, _) => {
                 self.take_connection(value)?;
                 return Ok(true);
             }
-            (Kind::Upgrade, _) => {
+            (HopFieldKind::Upgrade, _) => {
                 self.wants_upgrade |= upgrades(value).next().is_some();
                 return Ok(true);
             }
-            (Kind::Expect, Side::Request) => return self.take_expect(value, version),
-            (Kind::OtherHopByHop, _) | (Kind::Gate, Side::Response) => return Ok(true),
-            (Kind::Auth, _) => self.connection_auth |= binds_connection(value, side),
-            (Kind::ForwardedProto, _) => self.has_forwarded_proto = true,
-            (Kind::Host | Kind::Disguised | Kind::Expect, Side::Response)
-            | (Kind::Gate, Side::Request)
-            | (Kind::Plain, _) => {}
+            (HopFieldKind::Expect, MessageSide::Request) => return self.take_expect(value, version),
+            (HopFieldKind::OtherHopByHop, _) | (HopFieldKind::Gate, MessageSide::Response) => {
+                return Ok(true);
+            }
+            (HopFieldKind::Auth, _) => self.connection_auth |= binds_connection(value, side),
+            (HopFieldKind::ForwardedProto, _) => self.has_forwarded_proto = true,
+            (HopFieldKind::Host | HopFieldKind::Disguised | HopFieldKind::Expect, MessageSide::Response)
+            | (HopFieldKind::Gate, MessageSide::Request)
+            | (HopFieldKind::Plain, _) => {}
         }
         Ok(false)
     }
 
-    fn take_coding(&mut self, value: &[u8], version: Version) -> Result<(), HeadError> {
-        if version == Version::V10 {
+    fn take_coding(&mut self, value: &[u8], version: HttpVersion) -> Result<(), HeadError> {
+        if version == HttpVersion::V10 {
             return Err(bad("Transfer-Encoding in HTTP/1.0"));
         }
         if self.chunked {
@@ -206,7 +214,7 @@ impl<'b> Found<'b> {
                 self.close = true;
             } else if name.eq_ignore_ascii_case("keep-alive") {
                 self.keep_alive = true;
-            } else if must_go_on(name) {
+            } else if must_be_forwarded(name) {
                 return Err(bad("the Connection field names a field that must be forwarded"));
             } else if self.named.len() == NAMED_MAX {
                 return Err(bad("the Connection field names too many fields"));
@@ -218,8 +226,8 @@ impl<'b> Found<'b> {
     }
 
     /// HTTP/1.0 knows no expectations. There the field is dropped, because the request goes on as HTTP/1.1.
-    fn take_expect(&mut self, value: &[u8], version: Version) -> Result<bool, HeadError> {
-        if version == Version::V10 {
+    fn take_expect(&mut self, value: &[u8], version: HttpVersion) -> Result<bool, HeadError> {
+        if version == HttpVersion::V10 {
             return Ok(true);
         }
         if !value.eq_ignore_ascii_case(b"100-continue") {
@@ -250,16 +258,16 @@ impl<'b> Found<'b> {
         self.named.iter().any(|name| name.eq_ignore_ascii_case(field))
     }
 
-    pub fn framing(&self) -> Option<Framing> {
+    pub fn framing(&self) -> Option<BodyFraming> {
         match self.chunked {
-            true => Some(Framing::Chunked),
-            false => self.length.map(Framing::Length),
+            true => Some(BodyFraming::Chunked),
+            false => self.length.map(BodyFraming::Length),
         }
     }
 
     /// Whether the peer keeps its connection after this message.
-    pub fn stays_open(&self, version: Version) -> bool {
-        !self.close && (version == Version::V11 || self.keep_alive)
+    pub fn stays_open(&self, version: HttpVersion) -> bool {
+        !self.close && (version == HttpVersion::V11 || self.keep_alive)
     }
 }
 
@@ -288,16 +296,19 @@ fn read_length(value: &[u8]) -> Result<u64, HeadError> {
 }
 
 /// Whether the value of a Connection field would be taken.
-pub(super) fn is_sound_connection(value: &[u8]) -> bool {
-    Found::default().take_connection(value).is_ok()
+pub(super) fn is_valid_connection(value: &[u8]) -> bool {
+    HopFields::default().take_connection(value).is_ok()
 }
 
 /// Fields that a Connection field must not take out of the request.
-fn must_go_on(name: &str) -> bool {
+fn must_be_forwarded(name: &str) -> bool {
     name.eq_ignore_ascii_case("authorization")
         || matches!(
             kind(name),
-            Kind::Host | Kind::ContentLength | Kind::TransferEncoding | Kind::Expect
+            HopFieldKind::Host
+                | HopFieldKind::ContentLength
+                | HopFieldKind::TransferEncoding
+                | HopFieldKind::Expect
         )
 }
 
@@ -331,11 +342,11 @@ pub(super) fn token(text: &[u8]) -> Option<&str> {
 
 /// Whether the value names a scheme that authenticates the connection as a whole. A request names one scheme,
 /// at the start of a value that may be long. An answer may list several.
-fn binds_connection(value: &[u8], side: Side) -> bool {
+fn binds_connection(value: &[u8], side: MessageSide) -> bool {
     let binds = |word: &[u8]| word.eq_ignore_ascii_case(b"ntlm") || word.eq_ignore_ascii_case(b"negotiate");
     let mut words = value.split(|b| matches!(b, b' ' | b'\t' | b','));
     match side {
-        Side::Request => words.next().is_some_and(binds),
-        Side::Response => words.any(binds),
+        MessageSide::Request => words.next().is_some_and(binds),
+        MessageSide::Response => words.any(binds),
     }
 }

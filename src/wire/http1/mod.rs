@@ -10,7 +10,6 @@
 
 mod body;
 mod fields;
-mod flaw;
 mod head;
 mod loose_lines;
 mod repair;
@@ -19,23 +18,27 @@ mod response;
 mod target;
 #[cfg(test)]
 mod tests;
+mod violation;
 mod write;
 
-pub use body::{BodyError, BodyReader, Piece, check_trailers, trailer_fields};
-pub(crate) use flaw::Flaws;
+pub use body::{BodyFramingError, BodyPiece, BodyReader, check_trailers, trailer_fields};
 pub use head::{HeaderStorage, find_head_end};
 pub use httparse::Header;
 pub(crate) use repair::repair_response_head;
 pub(crate) use request::parse_request_with;
 pub use request::{RequestHead, parse_request};
 pub use response::{ResponseError, ResponseHead, parse_response};
+pub(crate) use violation::ViolationPolicy;
 pub use write::{
-    Forwarded, ResponseOptions, write_chunk, write_last_chunk, write_request_head, write_response_head,
+    ForwardedFields, ResponseOptions, write_chunk, write_last_chunk, write_request_head, write_response_head,
 };
+
+#[doc(hidden)]
+pub use crate::released::names::wire::http1::*;
 
 /// The minor version of HTTP/1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Version {
+pub enum HttpVersion {
     /// HTTP/1.0
     V10,
     /// HTTP/1.1
@@ -44,7 +47,7 @@ pub enum Version {
 
 /// How the end of a body is known.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Framing {
+pub enum BodyFraming {
     /// There is no body.
     None,
     /// The body has this many bytes; zero is possible.
@@ -55,11 +58,11 @@ pub enum Framing {
     UntilClose,
 }
 
-impl Framing {
+impl BodyFraming {
     /// Whether the message has no payload.
     #[must_use]
     pub fn is_empty(self) -> bool {
-        matches!(self, Framing::None | Framing::Length(0))
+        matches!(self, BodyFraming::None | BodyFraming::Length(0))
     }
 }
 

@@ -3,7 +3,7 @@
 //! Only what both haproxy and nginx pass on is repaired. The strict reader then reads the result, so a client never
 //! sees a defect. Requests are never repaired: the store might read them in another way than the gate.
 
-use super::fields::{is_sound_connection, token};
+use super::fields::{is_valid_connection, token};
 use super::loose_lines::{
     is_blank, is_folded, lines, split_at_colon, without_blanks, write_field, write_text_line,
 };
@@ -25,7 +25,7 @@ pub(crate) fn repair_response_head(head: &[u8]) -> Result<Vec<u8>, ResponseError
             framing.take_lengths(value)?;
         } else if name.eq_ignore_ascii_case("transfer-encoding") {
             framing.take_coding(value)?;
-        } else if !name.eq_ignore_ascii_case("connection") || is_sound_connection(value) {
+        } else if !name.eq_ignore_ascii_case("connection") || is_valid_connection(value) {
             write_field(&mut repaired, name.as_bytes(), value);
         }
     }

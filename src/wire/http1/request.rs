@@ -3,11 +3,11 @@
 
 use httparse::{Header, Request, Status};
 
-use super::fields::{Found, Side, bad, read_fields};
-use super::flaw::{Flaw, Flaws, NOT_SERVED};
+use super::fields::{HopFields, MessageSide, bad, read_fields};
 use super::head::{HeaderStorage, blank_lines, ends_lines_with_crlf};
-use super::target::{read_host, read_target, same_place};
-use super::{Framing, HeadError, Version};
+use super::target::{read_host, read_target, same_authority};
+use super::violation::{HeadViolation, NOT_SERVED, ViolationPolicy};
+use super::{BodyFraming, HeadError, HttpVersion};
 
 /// A request's head. Names, values and target are the bytes as they came.
 #[derive(Debug)]
@@ -17,11 +17,11 @@ pub struct RequestHead<'h, 'b> {
     /// Path and query, or `*`: what is forwarded.
     pub target: &'b str,
     /// The client's version.
-    pub version: Version,
+    pub version: HttpVersion,
     /// All fields in their order, also those that are not forwarded.
     pub fields: &'h [Header<'b>],
-    /// How the body ends; never [`Framing::UntilClose`].
-    pub framing: Framing,
+    /// How the body ends; never [`BodyFraming::UntilClose`].
+    pub framing: BodyFraming,
     /// The client keeps its connection after this request.
     pub keep_alive: bool,
     /// The client waits for a 100 before it sends its body.
@@ -33,16 +33,16 @@ pub struct RequestHead<'h, 'b> {
     /// The client authenticates the connection as a whole (NTLM, Negotiate).
     pub connection_auth: bool,
     /// Why [`parse_request`] would have refused it.
-    pub(crate) flaw: Option<Flaw>,
+    pub(crate) violation: Option<HeadViolation>,
     pub(super) raw: &'b [u8],
-    pub(super) found: Found<'b>,
+    pub(super) hop_fields: HopFields<'b>,
 }
 
 impl RequestHead<'_, '_> {
     /// Whether a Connection field names this field, so that it would end at this hop.
     #[must_use]
     pub fn connection_names(&self, field: &str) -> bool {
-        self.found.names(field)
+        self.hop_fields.names(field)
     }
 }
 
@@ -55,14 +55,14 @@ pub fn parse_request<'h, 'b>(
     head: &'b [u8],
     storage: &'h mut HeaderStorage<'b>,
 ) -> Result<RequestHead<'h, 'b>, HeadError> {
-    parse_request_with(head, storage, Flaws::Refused)
+    parse_request_with(head, storage, ViolationPolicy::Refuse)
 }
 
 /// [`parse_request`], which may let a flaw pass.
 pub(crate) fn parse_request_with<'h, 'b>(
     head: &'b [u8],
     storage: &'h mut HeaderStorage<'b>,
-    flaws: Flaws,
+    policy: ViolationPolicy,
 ) -> Result<RequestHead<'h, 'b>, HeadError> {
     let raw = &head[blank_lines(head)..];
     if matches!(raw.first(), Some(b'\r' | b'\n')) {
@@ -84,39 +84,43 @@ pub(crate) fn parse_request_with<'h, 'b>(
     if method.eq_ignore_ascii_case("CONNECT") {
         return Err(NOT_SERVED);
     }
-    let mut flaw = flaws.check(Flaw::of_line(method, path))?;
-    let version = if minor == 0 { Version::V10 } else { Version::V11 };
+    let mut violation = policy.check(HeadViolation::of_line(method, path))?;
+    let version = if minor == 0 {
+        HttpVersion::V10
+    } else {
+        HttpVersion::V11
+    };
     let target = read_target(method, path).map_err(bad)?;
-    let found = read_fields(raw, fields, Side::Request, version)?;
-    let host = match (found.host, version) {
+    let hop_fields = read_fields(raw, fields, MessageSide::Request, version)?;
+    let host = match (hop_fields.host, version) {
         (Some(host), _) => host,
-        (None, Version::V10) => target.authority.map_or("", |(authority, _)| authority),
-        (None, Version::V11) => {
-            flaw = flaws.check(flaw.or(Some(Flaw::NoHost)))?;
+        (None, HttpVersion::V10) => target.authority.map_or("", |(authority, _)| authority),
+        (None, HttpVersion::V11) => {
+            violation = policy.check(violation.or(Some(HeadViolation::NoHost)))?;
             ""
         }
     };
     if let Some((authority, port)) = target.authority {
         read_host(authority.as_bytes()).map_err(bad)?;
-        if !same_place(host, authority, port) {
+        if !same_authority(host, authority, port) {
             return Err(bad("the Host differs from the request target's"));
         }
     }
-    let framing = found.framing().unwrap_or(Framing::None);
+    let framing = hop_fields.framing().unwrap_or(BodyFraming::None);
     Ok(RequestHead {
         method,
         target: target.origin,
         version,
         fields,
         framing,
-        keep_alive: found.stays_open(version),
-        expect_continue: found.expect_continue && !framing.is_empty(),
-        wants_upgrade: found.wants_upgrade,
+        keep_alive: hop_fields.stays_open(version),
+        expect_continue: hop_fields.expect_continue && !framing.is_empty(),
+        wants_upgrade: hop_fields.wants_upgrade,
         host,
-        connection_auth: found.connection_auth,
-        flaw,
+        connection_auth: hop_fields.connection_auth,
+        violation,
         raw,
-        found,
+        hop_fields,
     })
 }
 

@@ -3,10 +3,10 @@
 
 use httparse::{Header, ParserConfig, Response, Status};
 
-use super::fields::{Found, Side, read_fields};
+use super::fields::{HopFields, MessageSide, read_fields};
 use super::head::{HeaderStorage, ends_lines_with_crlf};
-use super::{Framing, Version};
-use crate::wire::report::{ACCESS_FIELD, Access, FENCING_FIELD, Fencing};
+use super::{BodyFraming, HttpVersion};
+use crate::wire::report::{ACCESS_FIELD, FENCING_FIELD, FencingStatus, RequestAccess};
 
 /// An answer's head. Names, values and reason are the bytes as they came.
 #[derive(Debug)]
@@ -18,16 +18,16 @@ pub struct ResponseHead<'h, 'b> {
     /// All fields in their order, also those that are not forwarded.
     pub fields: &'h [Header<'b>],
     /// How the body ends, given the request's method.
-    pub framing: Framing,
+    pub framing: BodyFraming,
     /// The backend keeps its connection after this answer.
     pub keep_alive: bool,
     /// The backend authenticates the connection as a whole (NTLM, Negotiate).
     pub connection_auth: bool,
     /// What the gate adds for a client that has said who holds its lock.
-    pub(crate) fencing: Option<Fencing>,
-    pub(crate) access: Option<Access>,
+    pub(crate) fencing: Option<FencingStatus>,
+    pub(crate) access: Option<RequestAccess>,
     pub(super) raw: &'b [u8],
-    pub(super) found: Found<'b>,
+    pub(super) hop_fields: HopFields<'b>,
 }
 
 impl ResponseHead<'_, '_> {
@@ -42,9 +42,9 @@ impl ResponseHead<'_, '_> {
         let named = (0u16..)
             .zip(self.fields)
             .filter(|(_, field)| field.name.eq_ignore_ascii_case(name));
-        self.found.dropped.extend(named.map(|(at, _)| at));
-        self.found.dropped.sort_unstable();
-        self.found.dropped.dedup();
+        self.hop_fields.dropped.extend(named.map(|(at, _)| at));
+        self.hop_fields.dropped.sort_unstable();
+        self.hop_fields.dropped.dedup();
     }
 
     /// The fields that do not end at this hop, in their order.
@@ -53,7 +53,7 @@ impl ResponseHead<'_, '_> {
         fields
             .filter(|(at, _)| {
                 !self
-                    .found
+                    .hop_fields
                     .dropped
                     .iter()
                     .any(|dropped| usize::from(*dropped) == *at)
@@ -69,10 +69,10 @@ impl ResponseHead<'_, '_> {
     /// How the body is framed towards a client of this version. HTTP/1.0 knows no chunks. If the backend ends
     /// its body by closing, a client of HTTP/1.1 gets chunks, so that it notices a body that was broken off.
     #[must_use]
-    pub fn framing_for(&self, client: Version) -> Framing {
+    pub fn framing_for(&self, client: HttpVersion) -> BodyFraming {
         match (self.framing, client) {
-            (Framing::Chunked, Version::V10) => Framing::UntilClose,
-            (Framing::UntilClose, Version::V11) => Framing::Chunked,
+            (BodyFraming::Chunked, HttpVersion::V10) => BodyFraming::UntilClose,
+            (BodyFraming::UntilClose, HttpVersion::V11) => BodyFraming::Chunked,
             (framing, _) => framing,
         }
     }
@@ -110,25 +110,29 @@ pub fn parse_response<'h, 'b>(
     if status < 100 {
         return Err(ResponseError("a status below 100"));
     }
-    let version = if minor == 0 { Version::V10 } else { Version::V11 };
-    let found =
-        read_fields(head, fields, Side::Response, version).map_err(|error| ResponseError(error.detail))?;
-    let framing = match found.framing() {
-        _ if method == "HEAD" || status < 200 || status == 204 || status == 304 => Framing::None,
+    let version = if minor == 0 {
+        HttpVersion::V10
+    } else {
+        HttpVersion::V11
+    };
+    let hop_fields = read_fields(head, fields, MessageSide::Response, version)
+        .map_err(|error| ResponseError(error.detail))?;
+    let framing = match hop_fields.framing() {
+        _ if method == "HEAD" || status < 200 || status == 204 || status == 304 => BodyFraming::None,
         Some(framing) => framing,
-        None => Framing::UntilClose,
+        None => BodyFraming::UntilClose,
     };
     Ok(ResponseHead {
         status,
         reason: reason(head),
         fields,
         framing,
-        keep_alive: found.stays_open(version) && framing != Framing::UntilClose,
-        connection_auth: found.connection_auth,
+        keep_alive: hop_fields.stays_open(version) && framing != BodyFraming::UntilClose,
+        connection_auth: hop_fields.connection_auth,
         fencing: None,
         access: None,
         raw: head,
-        found,
+        hop_fields,
     })
 }
 

@@ -3,7 +3,7 @@
 
 /// A request target in parts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Target<'b> {
+pub(super) struct RequestTarget<'b> {
     /// Path and query as they came, or `*`.
     pub origin: &'b str,
     /// The authority of a target that is a whole URL, with the default port of its scheme.
@@ -11,13 +11,13 @@ pub(super) struct Target<'b> {
 }
 
 /// Takes a request target apart.
-pub(super) fn read_target<'b>(method: &str, target: &'b str) -> Result<Target<'b>, &'static str> {
+pub(super) fn read_target<'b>(method: &str, target: &'b str) -> Result<RequestTarget<'b>, &'static str> {
     if target == "*" && method != "OPTIONS" {
         return Err("the request target * is for OPTIONS alone");
     }
     if target.starts_with('/') || target == "*" {
         let (origin, authority) = (target, None);
-        return Ok(Target { origin, authority });
+        return Ok(RequestTarget { origin, authority });
     }
     let (rest, default_port) = [("http://", ":80"), ("https://", ":443")]
         .into_iter()
@@ -32,7 +32,7 @@ pub(super) fn read_target<'b>(method: &str, target: &'b str) -> Result<Target<'b
         _ => return Err("the request target has a query but no path"),
     };
     let authority = Some((authority, default_port));
-    Ok(Target { origin, authority })
+    Ok(RequestTarget { origin, authority })
 }
 
 fn strip_scheme<'b>(target: &'b str, scheme: &str) -> Option<&'b str> {
@@ -73,7 +73,7 @@ fn is_port(text: &str) -> bool {
 }
 
 /// Whether the Host and the authority of a target that is a whole URL name the same place.
-pub(super) fn same_place(host: &str, authority: &str, default_port: &str) -> bool {
+pub(super) fn same_authority(host: &str, authority: &str, default_port: &str) -> bool {
     let bare = |text: &'_ str| text.strip_suffix(default_port).map_or(text.len(), str::len);
     host[..bare(host)].eq_ignore_ascii_case(&authority[..bare(authority)])
 }

@@ -5,12 +5,12 @@ use httparse::Header;
 
 use super::fields::upgrades;
 use super::head::{line_end, line_start};
-use super::{Framing, RequestHead, ResponseHead, Version};
+use super::{BodyFraming, HttpVersion, RequestHead, ResponseHead};
 use crate::wire::report::{ACCESS_FIELD, FENCING_FIELD};
 
 /// What the gate adds to a request.
 #[derive(Clone, Copy, Debug)]
-pub struct Forwarded<'a> {
+pub struct ForwardedFields<'a> {
     /// The client's address, for `X-Forwarded-For`.
     pub client_ip: &'a str,
     /// `http` or `https`, for `X-Forwarded-Proto` where the request has none.
@@ -24,7 +24,7 @@ pub struct Forwarded<'a> {
 pub fn write_request_head(
     out: &mut Vec<u8>,
     head: &RequestHead<'_, '_>,
-    forwarded: Option<&Forwarded<'_>>,
+    forwarded: Option<&ForwardedFields<'_>>,
     pass_upgrade: bool,
 ) {
     out.reserve(head.raw.len() + 128);
@@ -32,15 +32,15 @@ pub fn write_request_head(
     out.push(b' ');
     out.extend_from_slice(head.target.as_bytes());
     out.extend_from_slice(b" HTTP/1.1\r\n");
-    if head.found.host.is_none() {
+    if head.hop_fields.host.is_none() {
         write_missing_host(out, head.host);
     }
-    copy_lines(out, head.raw, head.fields, &head.found.dropped);
-    if let (true, Framing::Length(length)) = (head.found.restates_length, head.framing) {
+    copy_lines(out, head.raw, head.fields, &head.hop_fields.dropped);
+    if let (true, BodyFraming::Length(length)) = (head.hop_fields.restates_length, head.framing) {
         write_field(out, b"Content-Length: ", length.to_string().as_bytes());
     }
     if let Some(forwarded) = forwarded {
-        write_forwarded(out, forwarded, head.found.has_forwarded_proto);
+        write_forwarded(out, forwarded, head.hop_fields.has_forwarded_proto);
     }
     if pass_upgrade && head.wants_upgrade {
         write_upgrade(out, head.fields);
@@ -54,7 +54,7 @@ fn write_missing_host(out: &mut Vec<u8>, host: &str) {
     write_field(out, b"Host: ", host.as_bytes());
 }
 
-fn write_forwarded(out: &mut Vec<u8>, forwarded: &Forwarded<'_>, has_proto: bool) {
+fn write_forwarded(out: &mut Vec<u8>, forwarded: &ForwardedFields<'_>, has_proto: bool) {
     write_field(out, b"X-Forwarded-For: ", forwarded.client_ip.as_bytes());
     if !has_proto {
         write_field(out, b"X-Forwarded-Proto: ", forwarded.proto.as_bytes());
@@ -96,19 +96,19 @@ fn copy_lines(out: &mut Vec<u8>, raw: &[u8], fields: &[Header<'_>], dropped: &[u
 #[derive(Clone, Copy, Debug)]
 pub struct ResponseOptions {
     /// The client's version.
-    pub client: Version,
+    pub client: HttpVersion,
     /// The gate closes the connection after this answer.
     pub close: bool,
-    /// How the body is framed towards the client: [`ResponseHead::framing_for`]. [`Framing::UntilClose`] goes
+    /// How the body is framed towards the client: [`ResponseHead::framing_for`]. [`BodyFraming::UntilClose`] goes
     /// with `close`.
-    pub body: Framing,
+    pub body: BodyFraming,
 }
 
 /// Appends the head as it goes to the client. An interim answer gets no Connection field, and must not go to
 /// a client of HTTP/1.0.
 pub fn write_response_head(out: &mut Vec<u8>, head: &ResponseHead<'_, '_>, options: ResponseOptions) {
-    debug_assert!(options.body != Framing::UntilClose || options.close);
-    debug_assert!(options.client == Version::V11 || !head.is_interim());
+    debug_assert!(options.body != BodyFraming::UntilClose || options.close);
+    debug_assert!(options.client == HttpVersion::V11 || !head.is_interim());
     out.reserve(head.raw.len() + 64);
     let first = head.fields.first();
     let status_line = first.map_or(head.raw.len() - 2, |field| line_start(head.raw, field));
@@ -128,15 +128,15 @@ pub fn write_response_head(out: &mut Vec<u8>, head: &ResponseHead<'_, '_>, optio
     } else if !head.is_interim() {
         match (options.close, options.client) {
             (true, _) => out.extend_from_slice(b"Connection: close\r\n"),
-            (false, Version::V10) => out.extend_from_slice(b"Connection: keep-alive\r\n"),
-            (false, Version::V11) => {}
+            (false, HttpVersion::V10) => out.extend_from_slice(b"Connection: keep-alive\r\n"),
+            (false, HttpVersion::V11) => {}
         }
     }
     out.extend_from_slice(b"\r\n");
 }
 
 fn write_response_fields(out: &mut Vec<u8>, head: &ResponseHead<'_, '_>, options: ResponseOptions) {
-    let (chunked, dropped) = (head.found.chunked, &head.found.dropped);
+    let (chunked, dropped) = (head.hop_fields.chunked, &head.hop_fields.dropped);
     if chunked && !keeps_coding(head, options) {
         let is_coding = |f: &Header<'_>| f.name.eq_ignore_ascii_case("transfer-encoding");
         let mut dropped = dropped.clone();
@@ -151,7 +151,7 @@ fn write_response_fields(out: &mut Vec<u8>, head: &ResponseHead<'_, '_>, options
     } else {
         copy_lines(out, head.raw, head.fields, dropped);
     }
-    if options.body == Framing::Chunked && !chunked {
+    if options.body == BodyFraming::Chunked && !chunked {
         out.extend_from_slice(b"Transfer-Encoding: chunked\r\n");
     }
 }
@@ -160,9 +160,9 @@ fn write_response_fields(out: &mut Vec<u8>, head: &ResponseHead<'_, '_>, options
 /// answer to HEAD and in a 304: these have no body, and say with the field what a GET would get.
 fn keeps_coding(head: &ResponseHead<'_, '_>, options: ResponseOptions) -> bool {
     match options.body {
-        Framing::Chunked => true,
-        Framing::None => options.client == Version::V11 && head.status >= 200 && head.status != 204,
-        Framing::Length(_) | Framing::UntilClose => false,
+        BodyFraming::Chunked => true,
+        BodyFraming::None => options.client == HttpVersion::V11 && head.status >= 200 && head.status != 204,
+        BodyFraming::Length(_) | BodyFraming::UntilClose => false,
     }
 }
 
@@ -183,7 +183,7 @@ pub fn write_chunk(out: &mut Vec<u8>, payload: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Appends the end of a chunked body. `trailers` are the raw lines of [`Piece::End`](super::Piece::End), or
+/// Appends the end of a chunked body. `trailers` are the raw lines of [`BodyPiece::End`](super::BodyPiece::End), or
 /// empty.
 pub fn write_last_chunk(out: &mut Vec<u8>, trailers: &[u8]) {
     debug_assert!(trailers.is_empty() || trailers.ends_with(b"\r\n"));

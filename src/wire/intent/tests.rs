@@ -1,8 +1,8 @@
 //! Texts, and what they do in each dialect.
 
-use super::Dialect::{Mysql, Postgres};
-use super::Intent::{Nothing, Read, Setup, Unknown, Write};
-use super::{Dialect, Intent, Sql};
+use super::SqlDialect::{Mysql, Postgres};
+use super::SqlIntent::{Nothing, Read, Setup, Unknown, Write};
+use super::{SqlDialect, SqlIntent, SqlText};
 
 #[test]
 fn only_known_words_are_harmless() {
@@ -129,7 +129,7 @@ fn a_text_without_an_end_may_write() {
             ],
         );
         let start = |text: &str| {
-            Sql {
+            SqlText {
                 is_whole: false,
                 ..whole(dialect, text.as_bytes())
             }
@@ -176,8 +176,8 @@ fn only_a_question_mark_outside_of_strings_is_a_parameter() {
     );
 }
 
-fn whole(dialect: Dialect, text: &[u8]) -> Sql<'_> {
-    Sql {
+fn whole(dialect: SqlDialect, text: &[u8]) -> SqlText<'_> {
+    SqlText {
         dialect,
         text,
         is_whole: true,
@@ -185,7 +185,7 @@ fn whole(dialect: Dialect, text: &[u8]) -> Sql<'_> {
 }
 
 #[track_caller]
-fn check(dialect: Dialect, rows: &[(&str, Intent)]) {
+fn check(dialect: SqlDialect, rows: &[(&str, SqlIntent)]) {
     for (text, wanted) in rows {
         assert_eq!(
             whole(dialect, text.as_bytes()).intent(),

@@ -3,15 +3,15 @@
 
 use percent_encoding::percent_decode_str;
 
-use super::{Flaw, Request, is_same};
+use super::{HttpLoginError, LoginRequestHead, is_same};
 
 /// `names` are the signed fields, with `;` between them.
 pub(super) fn write(
     out: &mut Vec<u8>,
-    request: Request<'_>,
+    request: LoginRequestHead<'_>,
     names: &str,
     body_hash: &str,
-) -> Result<(), Flaw> {
+) -> Result<(), HttpLoginError> {
     out.extend_from_slice(request.method.as_bytes());
     out.push(b'\n');
     let query_at = request.target.find('?');
@@ -47,7 +47,7 @@ fn write_path(out: &mut Vec<u8>, path: &str) {
     }
 }
 
-fn write_query(out: &mut Vec<u8>, request: Request<'_>) {
+fn write_query(out: &mut Vec<u8>, request: LoginRequestHead<'_>) {
     let encoded = |text: &str| {
         let mut part = Vec::with_capacity(text.len());
         percent_decode_str(&text.replace('+', " ")).for_each(|byte| write_encoded(&mut part, byte));
@@ -70,7 +70,7 @@ fn write_query(out: &mut Vec<u8>, request: Request<'_>) {
     }
 }
 
-fn write_fields(out: &mut Vec<u8>, request: Request<'_>, names: &str) -> Result<(), Flaw> {
+fn write_fields(out: &mut Vec<u8>, request: LoginRequestHead<'_>, names: &str) -> Result<(), HttpLoginError> {
     let mut unsigned = request
         .fields
         .iter()
@@ -98,7 +98,7 @@ fn write_fields(out: &mut Vec<u8>, request: Request<'_>, names: &str) -> Result<
         out.push(b'\n');
     }
     match unsigned > 0 || loses_a_field(request, names.split(';').chain([BODY_HASH])) {
-        true => Err(Flaw::Unsigned),
+        true => Err(HttpLoginError::Unsigned),
         false => Ok(()),
     }
 }
@@ -120,7 +120,10 @@ pub(super) fn is_of_amazon(name: &str) -> bool {
 }
 
 /// A proxy removes the fields that `Connection` names, and anybody can add that field.
-pub(super) fn loses_a_field<'n>(request: Request<'_>, signed: impl Iterator<Item = &'n str> + Clone) -> bool {
+pub(super) fn loses_a_field<'n>(
+    request: LoginRequestHead<'_>,
+    signed: impl Iterator<Item = &'n str> + Clone,
+) -> bool {
     let lists = request.values("connection");
     let removed = lists.flat_map(|list| list.split(|byte| *byte == b','));
     removed
@@ -169,4 +172,5 @@ fn is_unreserved(byte: u8) -> bool {
 /// The name of the field, and of the parameter.
 pub(super) const BODY_HASH: &str = "x-amz-content-sha256";
 const NAMES_MAX: usize = 256;
-const WRONG_NAMES: Flaw = Flaw::Malformed("SignedHeaders needs 1 to 256 sorted names in lower case");
+const WRONG_NAMES: HttpLoginError =
+    HttpLoginError::Malformed("SignedHeaders needs 1 to 256 sorted names in lower case");

@@ -11,12 +11,12 @@ use std::borrow::Cow;
 use httparse::Header;
 use percent_encoding::percent_decode_str;
 
-pub(crate) use self::signature::{Signature, SigningKey};
-use self::version_2::UrlOfVersion2;
+pub(crate) use self::signature::{SigV4Key, SigV4Signature};
+use self::version_2::SigV2Url;
 
 /// The head of a request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Request<'a> {
+pub(crate) struct LoginRequestHead<'a> {
     pub(crate) method: &'a str,
     /// The path and the query.
     pub(crate) target: &'a str,
@@ -25,7 +25,7 @@ pub(crate) struct Request<'a> {
 }
 
 /// What a client shows to get in. It has no `Debug`, because that would show the secret.
-pub(crate) enum Login<'a> {
+pub(crate) enum HttpLogin<'a> {
     Password {
         user: &'a [u8],
         password: &'a [u8],
@@ -33,13 +33,13 @@ pub(crate) enum Login<'a> {
     /// `USER:PASSWORD` in base64, without padding. A comparison is cheaper than decoding it.
     Basic(&'a [u8]),
     Bearer(&'a [u8]),
-    Signature(Signature<'a>),
-    UrlOfVersion2(UrlOfVersion2<'a>),
+    Signature(SigV4Signature<'a>),
+    SigV2Url(SigV2Url<'a>),
 }
 
 /// Why a request has no login that could be right.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Flaw {
+pub(crate) enum HttpLoginError {
     Missing,
     /// With the cure.
     Malformed(&'static str),
@@ -50,10 +50,13 @@ pub(crate) enum Flaw {
     Expired,
 }
 
-impl<'a> Login<'a> {
-    /// `room` is a buffer that the requests of a connection share.
+impl<'a> HttpLogin<'a> {
+    /// `buffer` is a buffer that the requests of a connection share.
     #[inline]
-    pub(crate) fn read(request: Request<'a>, room: &'a mut Vec<u8>) -> Result<Login<'a>, Flaw> {
+    pub(crate) fn read(
+        request: LoginRequestHead<'a>,
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<HttpLogin<'a>, HttpLoginError> {
         let field = at_most_one(request.values("authorization"))?;
         let behind = |scheme: &[u8]| {
             let (start, rest) = field?.split_at_checked(scheme.len())?;
@@ -62,41 +65,41 @@ impl<'a> Login<'a> {
                 .then(|| rest.trim_ascii_start())
         };
         if let Some([pair @ .., b'=', b'='] | [pair @ .., b'='] | pair) = behind(b"basic ") {
-            Ok(Login::Basic(pair))
+            Ok(HttpLogin::Basic(pair))
         } else if let Some(token) = behind(b"bearer ") {
-            Ok(Login::Bearer(token))
+            Ok(HttpLogin::Bearer(token))
         } else {
-            Login::signed(field.map(text).transpose()?, request, room)
+            HttpLogin::signed(field.map(text).transpose()?, request, buffer)
         }
     }
 
     #[inline(never)]
     fn signed(
         field: Option<&'a str>,
-        request: Request<'a>,
-        room: &'a mut Vec<u8>,
-    ) -> Result<Login<'a>, Flaw> {
-        room.clear();
+        request: LoginRequestHead<'a>,
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<HttpLogin<'a>, HttpLoginError> {
+        buffer.clear();
         let is_presigned = request.parameter("X-Amz-Signature")?.is_some();
         match field {
-            Some(_) if is_presigned => Err(Flaw::Malformed("send only one login")),
+            Some(_) if is_presigned => Err(HttpLoginError::Malformed("send only one login")),
             Some(field) if let Some(list) = field.strip_prefix(ALGORITHM) => {
-                Signature::in_field(list, request, room).map(Login::Signature)
+                SigV4Signature::in_field(list, request, buffer).map(HttpLogin::Signature)
             }
             Some(field) if field.starts_with("AWS") => Err(OTHER_VERSION),
-            Some(_) => Err(Flaw::Malformed(
+            Some(_) => Err(HttpLoginError::Malformed(
                 "log in with Basic, Bearer or Signature Version 4",
             )),
-            None if is_presigned => Signature::in_query(request, room).map(Login::Signature),
+            None if is_presigned => SigV4Signature::in_query(request, buffer).map(HttpLogin::Signature),
             None if request.parameter("AWSAccessKeyId")?.is_some() => {
-                UrlOfVersion2::read(request, room).map(Login::UrlOfVersion2)
+                SigV2Url::read(request, buffer).map(HttpLogin::SigV2Url)
             }
-            None => Err(Flaw::Missing),
+            None => Err(HttpLoginError::Missing),
         }
     }
 }
 
-impl<'a> Request<'a> {
+impl<'a> LoginRequestHead<'a> {
     #[inline]
     fn values(&self, name: &str) -> impl Iterator<Item = &'a [u8]> {
         let named = self.fields.iter().filter(move |field| is_same(field.name, name));
@@ -105,7 +108,7 @@ impl<'a> Request<'a> {
 
     /// The value of a field that must not be repeated.
     #[inline]
-    fn only(&self, name: &str) -> Result<Option<&'a str>, Flaw> {
+    fn only(&self, name: &str) -> Result<Option<&'a str>, HttpLoginError> {
         at_most_one(self.values(name))?.map(text).transpose()
     }
 
@@ -119,14 +122,14 @@ impl<'a> Request<'a> {
     }
 
     /// The decoded value of a parameter that a signature needs.
-    fn decoded(&self, name: &str) -> Result<Cow<'a, str>, Flaw> {
+    fn decoded(&self, name: &str) -> Result<Cow<'a, str>, HttpLoginError> {
         percent_decode_str(self.parameter(name)?.ok_or(INCOMPLETE)?)
             .decode_utf8()
             .map_err(|_| INCOMPLETE)
     }
 
     /// The value of a parameter that must not be repeated. Each spelling of its name has the same signature.
-    fn parameter(&self, name: &str) -> Result<Option<&'a str>, Flaw> {
+    fn parameter(&self, name: &str) -> Result<Option<&'a str>, HttpLoginError> {
         let named = self
             .parameters()
             .filter(|(other, _)| canonical::is_named(other, name));
@@ -140,20 +143,21 @@ fn is_same(written: &str, name: &str) -> bool {
     written.len() == name.len() && (written == name || written.eq_ignore_ascii_case(name))
 }
 
-fn text(value: &[u8]) -> Result<&str, Flaw> {
-    str::from_utf8(value).map_err(|_| Flaw::Malformed("the login is not UTF-8"))
+fn text(value: &[u8]) -> Result<&str, HttpLoginError> {
+    str::from_utf8(value).map_err(|_| HttpLoginError::Malformed("the login is not UTF-8"))
 }
 
 #[inline]
-fn at_most_one<T>(mut all: impl Iterator<Item = T>) -> Result<Option<T>, Flaw> {
+fn at_most_one<T>(mut all: impl Iterator<Item = T>) -> Result<Option<T>, HttpLoginError> {
     let first = all.next();
     match all.next() {
-        Some(_) => Err(Flaw::Malformed("a part of the login is sent twice")),
+        Some(_) => Err(HttpLoginError::Malformed("a part of the login is sent twice")),
         None => Ok(first),
     }
 }
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
-const INCOMPLETE: Flaw = Flaw::Malformed("a part of the signature is missing or malformed");
-const OTHER_VERSION: Flaw =
-    Flaw::Malformed("the gate can't check this kind of signature; sign with AWS4-HMAC-SHA256");
+const INCOMPLETE: HttpLoginError =
+    HttpLoginError::Malformed("a part of the signature is missing or malformed");
+const OTHER_VERSION: HttpLoginError =
+    HttpLoginError::Malformed("the gate can't check this kind of signature; sign with AWS4-HMAC-SHA256");

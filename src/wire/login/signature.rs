@@ -9,10 +9,10 @@ use ring::digest::{SHA256, digest};
 use ring::hmac::{self, HMAC_SHA256};
 
 use super::canonical::{self, BODY_HASH};
-use super::{ALGORITHM, Flaw, INCOMPLETE, OTHER_VERSION, Request};
+use super::{ALGORITHM, HttpLoginError, INCOMPLETE, LoginRequestHead, OTHER_VERSION};
 
 /// A signature, and the text that it must be made of.
-pub(crate) struct Signature<'a> {
+pub(crate) struct SigV4Signature<'a> {
     /// `ACCESS_KEY/DAY/REGION/SERVICE/aws4_request`
     credential: Cow<'a, str>,
     /// Where the day begins in it.
@@ -28,13 +28,13 @@ pub(crate) struct Signature<'a> {
 }
 
 /// A secret key for one day, region and service. Making it costs more than a check.
-pub(crate) struct SigningKey {
+pub(crate) struct SigV4Key {
     scope: Box<str>,
     key: hmac::Key,
 }
 
 /// What both forms have.
-struct Parts<'a> {
+struct SigV4Parts<'a> {
     credential: Cow<'a, str>,
     names: Cow<'a, str>,
     hex: &'a str,
@@ -42,15 +42,19 @@ struct Parts<'a> {
     body_hash: &'a str,
 }
 
-impl<'a> Signature<'a> {
+impl<'a> SigV4Signature<'a> {
     /// `list` is what follows the algorithm in the field.
-    pub(super) fn in_field(list: &'a str, request: Request<'a>, room: &'a mut Vec<u8>) -> Result<Self, Flaw> {
+    pub(super) fn in_field(
+        list: &'a str,
+        request: LoginRequestHead<'a>,
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<Self, HttpLoginError> {
         let mut entries = list.splitn(3, ',');
         let mut next = |start| {
             let entry = entries.next().unwrap_or_default();
             entry.trim_ascii().strip_prefix(start).ok_or(INCOMPLETE)
         };
-        let parts = Parts {
+        let parts = SigV4Parts {
             credential: next("Credential=")?.into(),
             names: next("SignedHeaders=")?.into(),
             hex: next("Signature=")?,
@@ -61,35 +65,40 @@ impl<'a> Signature<'a> {
                 None => HASH_OF_NOTHING,
             },
         };
-        parts.into_signature(request, room)
+        parts.into_signature(request, buffer)
     }
 
-    pub(super) fn in_query(request: Request<'a>, room: &'a mut Vec<u8>) -> Result<Self, Flaw> {
+    pub(super) fn in_query(
+        request: LoginRequestHead<'a>,
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<Self, HttpLoginError> {
         let written = |name| request.parameter(name)?.ok_or(INCOMPLETE);
         if written("X-Amz-Algorithm")? != ALGORITHM {
             return Err(OTHER_VERSION);
         }
         let lifetime = number(written("X-Amz-Expires")?).filter(|seconds| *seconds <= LIFETIME_SECONDS_MAX);
-        let lifetime = lifetime.ok_or(Flaw::Malformed("X-Amz-Expires must be at most 604800 seconds"))?;
+        let lifetime = lifetime.ok_or(HttpLoginError::Malformed(
+            "X-Amz-Expires must be at most 604800 seconds",
+        ))?;
         let credential = request.decoded("X-Amz-Credential")?;
         let in_field = request.only(BODY_HASH)?;
         let in_query = request.parameter(BODY_HASH)?;
-        let parts = Parts {
+        let parts = SigV4Parts {
             names: request.decoded("X-Amz-SignedHeaders")?,
             hex: written("X-Amz-Signature")?,
             time: request.decoded("X-Amz-Date")?,
             body_hash: match (in_field, in_query) {
-                (Some(one), Some(other)) if one != other => return Err(Flaw::Unsigned),
+                (Some(one), Some(other)) if one != other => return Err(HttpLoginError::Unsigned),
                 (Some(hash), _) | (None, Some(hash)) => hash,
                 (None, None) if credential.ends_with(FOR_S3) => "UNSIGNED-PAYLOAD",
                 (None, None) => HASH_OF_NOTHING,
             },
             credential,
         };
-        Ok(Signature {
+        Ok(SigV4Signature {
             lifetime: Some(lifetime.into()),
             hash_in_query: in_query.filter(|_| in_field.is_none()),
-            ..parts.into_signature(request, room)?
+            ..parts.into_signature(request, buffer)?
         })
     }
 
@@ -106,28 +115,28 @@ impl<'a> Signature<'a> {
     }
 
     /// `now` is in seconds since 1970.
-    pub(crate) fn check_time(&self, now: i64) -> Result<(), Flaw> {
+    pub(crate) fn check_time(&self, now: i64) -> Result<(), HttpLoginError> {
         let age = now - self.made_at;
         match self.lifetime {
-            _ if age < -SKEW_SECONDS_MAX => Err(Flaw::Skewed),
-            None if age > SKEW_SECONDS_MAX => Err(Flaw::Skewed),
-            Some(lifetime) if age >= lifetime => Err(Flaw::Expired),
+            _ if age < -SKEW_SECONDS_MAX => Err(HttpLoginError::Skewed),
+            None if age > SKEW_SECONDS_MAX => Err(HttpLoginError::Skewed),
+            Some(lifetime) if age >= lifetime => Err(HttpLoginError::Expired),
             Some(_) | None => Ok(()),
         }
     }
 
     /// The key with which the owner of this secret would have signed.
-    pub(crate) fn key_of(&self, secret: &str) -> SigningKey {
+    pub(crate) fn key_of(&self, secret: &str) -> SigV4Key {
         let first = hmac::Key::new(HMAC_SHA256, format!("AWS4{secret}").as_bytes());
         let next = |key, part: &str| hmac::Key::new(HMAC_SHA256, hmac::sign(&key, part.as_bytes()).as_ref());
-        SigningKey {
+        SigV4Key {
             scope: self.scope().into(),
             key: self.scope().split('/').fold(first, next),
         }
     }
 
     /// It takes the same time however many digits are right.
-    pub(crate) fn is_made_with(&self, key: &SigningKey) -> bool {
+    pub(crate) fn is_made_with(&self, key: &SigV4Key) -> bool {
         if *key.scope != *self.scope() {
             return false;
         }
@@ -141,8 +150,12 @@ impl<'a> Signature<'a> {
     }
 }
 
-impl<'a> Parts<'a> {
-    fn into_signature(self, request: Request<'a>, room: &'a mut Vec<u8>) -> Result<Signature<'a>, Flaw> {
+impl<'a> SigV4Parts<'a> {
+    fn into_signature(
+        self,
+        request: LoginRequestHead<'a>,
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<SigV4Signature<'a>, HttpLoginError> {
         let made_at = seconds(&self.time).ok_or(NO_TIME)?;
         // An access key may have slashes too.
         let mut slashes = memchr::memrchr_iter(b'/', self.credential.as_bytes());
@@ -153,18 +166,18 @@ impl<'a> Parts<'a> {
         if !rest.starts_with('/') || !rest.ends_with("/aws4_request") {
             return Err(WRONG_SCOPE);
         }
-        canonical::write(room, request, &self.names, self.body_hash)?;
-        let hash = digest(&SHA256, room);
-        room.clear();
+        canonical::write(buffer, request, &self.names, self.body_hash)?;
+        let hash = digest(&SHA256, buffer);
+        buffer.clear();
         for line in [ALGORITHM, &self.time, scope] {
-            room.extend_from_slice(line.as_bytes());
-            room.push(b'\n');
+            buffer.extend_from_slice(line.as_bytes());
+            buffer.push(b'\n');
         }
-        room.extend_from_slice(&hex(hash.as_ref()));
-        Ok(Signature {
+        buffer.extend_from_slice(&hex(hash.as_ref()));
+        Ok(SigV4Signature {
             credential: self.credential,
             scope_at,
-            signed_text: room,
+            signed_text: buffer,
             hex: self.hex.as_bytes().try_into().map_err(|_| INCOMPLETE)?,
             made_at,
             lifetime: None,
@@ -173,7 +186,7 @@ impl<'a> Parts<'a> {
     }
 }
 
-fn time_in_fields(request: Request<'_>) -> Result<Cow<'_, str>, Flaw> {
+fn time_in_fields(request: LoginRequestHead<'_>) -> Result<Cow<'_, str>, HttpLoginError> {
     if let Some(time) = request.only("x-amz-date")? {
         return Ok(time.into());
     }
@@ -215,7 +228,10 @@ const SKEW_SECONDS_MAX: i64 = 15 * 60;
 const LIFETIME_SECONDS_MAX: u32 = 7 * 24 * 3600;
 const FOR_S3: &str = "/s3/aws4_request";
 const HASH_OF_NOTHING: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
-const NO_TIME: Flaw = Flaw::Malformed("the signature needs x-amz-date, such as 20150830T123600Z");
-const NO_HASH: Flaw = Flaw::Malformed("a signed request with a body needs x-amz-content-sha256");
-const WRONG_SCOPE: Flaw =
-    Flaw::Malformed("the credential must be KEY/DAY/REGION/s3/aws4_request, with the day of x-amz-date");
+const NO_TIME: HttpLoginError =
+    HttpLoginError::Malformed("the signature needs x-amz-date, such as 20150830T123600Z");
+const NO_HASH: HttpLoginError =
+    HttpLoginError::Malformed("a signed request with a body needs x-amz-content-sha256");
+const WRONG_SCOPE: HttpLoginError = HttpLoginError::Malformed(
+    "the credential must be KEY/DAY/REGION/s3/aws4_request, with the day of x-amz-date",
+);

@@ -9,9 +9,9 @@ use percent_encoding::percent_decode_str;
 use ring::hmac::{self, HMAC_SHA1_FOR_LEGACY_USE_ONLY};
 
 use super::canonical::{is_of_amazon, loses_a_field};
-use super::{Flaw, INCOMPLETE, Request};
+use super::{HttpLoginError, INCOMPLETE, LoginRequestHead};
 
-pub(crate) struct UrlOfVersion2<'a> {
+pub(crate) struct SigV2Url<'a> {
     pub(crate) access_key: Cow<'a, str>,
     signed_text: &'a [u8],
     tag: Vec<u8>,
@@ -19,16 +19,19 @@ pub(crate) struct UrlOfVersion2<'a> {
     ends_at: i64,
 }
 
-impl<'a> UrlOfVersion2<'a> {
-    pub(super) fn read(request: Request<'a>, room: &'a mut Vec<u8>) -> Result<Self, Flaw> {
+impl<'a> SigV2Url<'a> {
+    pub(super) fn read(
+        request: LoginRequestHead<'a>,
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<Self, HttpLoginError> {
         let expires = request.decoded("Expires")?;
         let [md5, kind] = CONTENT_FIELDS.map(|name| request.only(name).map(Option::unwrap_or_default));
-        room.extend_from_slice(format!("{}\n{}\n{}\n{expires}\n", request.method, md5?, kind?).as_bytes());
-        write_fields(room, request)?;
-        write_resource(room, request)?;
-        Ok(UrlOfVersion2 {
+        buffer.extend_from_slice(format!("{}\n{}\n{}\n{expires}\n", request.method, md5?, kind?).as_bytes());
+        write_fields(buffer, request)?;
+        write_resource(buffer, request)?;
+        Ok(SigV2Url {
             access_key: request.decoded("AWSAccessKeyId")?,
-            signed_text: room,
+            signed_text: buffer,
             tag: BASE64_STANDARD
                 .decode(&*request.decoded("Signature")?)
                 .map_err(|_| INCOMPLETE)?,
@@ -36,11 +39,11 @@ impl<'a> UrlOfVersion2<'a> {
         })
     }
 
-    pub(crate) fn check_time(&self, now: i64) -> Result<(), Flaw> {
+    pub(crate) fn check_time(&self, now: i64) -> Result<(), HttpLoginError> {
         if now <= self.ends_at {
             Ok(())
         } else {
-            Err(Flaw::Expired)
+            Err(HttpLoginError::Expired)
         }
     }
 
@@ -50,7 +53,7 @@ impl<'a> UrlOfVersion2<'a> {
     }
 }
 
-fn write_fields(out: &mut Vec<u8>, request: Request<'_>) -> Result<(), Flaw> {
+fn write_fields(out: &mut Vec<u8>, request: LoginRequestHead<'_>) -> Result<(), HttpLoginError> {
     let mut fields = BTreeMap::<String, Vec<&[u8]>>::new();
     for field in request.fields.iter().filter(|field| is_of_amazon(field.name)) {
         fields
@@ -62,13 +65,13 @@ fn write_fields(out: &mut Vec<u8>, request: Request<'_>) -> Result<(), Flaw> {
         out.extend([name.as_bytes(), b":", &values.join(&b','), b"\n"].concat());
     }
     match loses_a_field(request, fields.keys().map(String::as_str).chain(CONTENT_FIELDS)) {
-        true => Err(Flaw::Unsigned),
+        true => Err(HttpLoginError::Unsigned),
         false => Ok(()),
     }
 }
 
 /// Only some parameters are signed. Any other could choose another operation, and is refused.
-fn write_resource(out: &mut Vec<u8>, request: Request<'_>) -> Result<(), Flaw> {
+fn write_resource(out: &mut Vec<u8>, request: LoginRequestHead<'_>) -> Result<(), HttpLoginError> {
     out.extend(request.target.bytes().take_while(|byte| *byte != b'?'));
     let mut parameters = Vec::from_iter(request.parameters());
     parameters.sort_by_key(|(name, _)| *name);
@@ -85,7 +88,7 @@ fn write_resource(out: &mut Vec<u8>, request: Request<'_>) -> Result<(), Flaw> {
             out.extend([&[separator], name.as_bytes(), equals.as_bytes(), &value].concat());
             separator = b'&';
         } else if !is_in("AWSAccessKeyId Expires Signature") && !repeats_a_field() {
-            return Err(Flaw::Malformed(
+            return Err(HttpLoginError::Malformed(
                 "Signature Version 2 doesn't cover this query; in boto3, set signature_version to s3v4",
             ));
         }

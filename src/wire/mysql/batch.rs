@@ -9,13 +9,13 @@ use super::commands::COM_STMT_BULK_EXECUTE;
 use super::conversation::{COM_STMT_CLOSE, COM_STMT_EXECUTE, COM_STMT_PREPARE, COM_STMT_SEND_LONG_DATA};
 use super::statements::COM_RESET_CONNECTION;
 use super::steps::is_plain_work;
-use super::{COM_QUERY, HEADER, MysqlConversation, MysqlStatements, Reading, header};
-use crate::wire::conversation::{Conversation, Upcoming};
-use crate::wire::sql::Names;
+use super::{COM_QUERY, HEADER, MysqlConversation, MysqlScanResult, MysqlStatements, header};
+use crate::wire::conversation::{ClientInput, SqlConversation};
+use crate::wire::sql::ReservedNames;
 
 /// What one session needs for its batches.
 #[derive(Debug, Default)]
-pub(crate) struct Batches {
+pub(crate) struct MysqlBatches {
     /// The client has once sent a command early. The queries of other clients are not read for this.
     is_used: bool,
     /// All commands without an answer are plain.
@@ -27,7 +27,7 @@ pub(crate) struct Batches {
     latest: u32,
 }
 
-impl Batches {
+impl MysqlBatches {
     /// Whether more of the command that begins with `piece` has to come, because a batch may follow it.
     #[inline]
     pub fn needs_more(&self, piece: &[u8], conversation: &MysqlConversation) -> bool {
@@ -36,12 +36,12 @@ impl Batches {
 
     /// The command that begins with `piece` goes to a server at rest.
     #[inline]
-    pub fn note_sent(
+    pub fn record_sent(
         &mut self,
         piece: &[u8],
         statements: &mut MysqlStatements,
         conversation: &MysqlConversation,
-        names: &Names,
+        names: &ReservedNames,
     ) {
         if let Some(is_plain) = self.preparing.take() {
             self.confirm(is_plain, conversation);
@@ -63,32 +63,32 @@ impl Batches {
         self.is_open = false;
     }
 
-    /// For the client's next bytes, which are [`Upcoming::Early`]: a whole command if that may go now.
+    /// For the client's next bytes, which are [`ClientInput::Early`]: a whole command if that may go now.
     pub fn next(
         &mut self,
         bytes: &[u8],
         statements: &mut MysqlStatements,
         conversation: &MysqlConversation,
-        names: &Names,
-    ) -> Upcoming {
+        names: &ReservedNames,
+    ) -> ClientInput {
         self.is_used = true;
         let is_command = header(bytes).is_some_and(|(len, sequence)| len > 0 && sequence == 0);
         let Some(len) = len_of(bytes).filter(|_| is_command && self.is_open && conversation.has_room())
         else {
-            return Upcoming::Early;
+            return ClientInput::Early;
         };
         let Some(command) = bytes.get(..len) else {
-            return Upcoming::Incomplete;
+            return ClientInput::Incomplete;
         };
         // Any other command is read again when it is its turn.
         self.is_open = self.is_plain(command, statements, conversation, names)
             && matches!(
                 statements.read_start(command, conversation, names),
-                Ok(Some(Reading::Nothing))
+                Ok(Some(MysqlScanResult::Nothing))
             );
         match self.is_open {
-            true => Upcoming::Piece(len),
-            false => Upcoming::Early,
+            true => ClientInput::Piece(len),
+            false => ClientInput::Early,
         }
     }
 
@@ -97,7 +97,7 @@ impl Batches {
         piece: &[u8],
         statements: &mut MysqlStatements,
         conversation: &MysqlConversation,
-        names: &Names,
+        names: &ReservedNames,
     ) -> bool {
         let is_prepared = || self.statement(piece).and_then(|id| self.prepared.get(&id)) == Some(&true);
         match piece[HEADER..] {
@@ -131,7 +131,7 @@ fn has_plain_text(
     piece: &[u8],
     statements: &mut MysqlStatements,
     conversation: &MysqlConversation,
-    names: &Names,
+    names: &ReservedNames,
 ) -> bool {
     let sql = statements.text(&piece[HEADER..], names);
     len_of(piece) == Some(piece.len())

@@ -7,31 +7,31 @@ use super::conversation::{COM_STMT_CLOSE, COM_STMT_EXECUTE, COM_STMT_PREPARE, CO
 use super::statements::{COM_RESET_CONNECTION, take_value};
 use super::steps::{outline_of_work, recognise, without_markers};
 use super::{
-    COM_QUERY, HEADER, LoginPacket, MysqlConversation, MysqlStatements, PAYLOAD_MAX, Payload, Reading,
-    header, packet,
+    COM_QUERY, HEADER, LoginPacket, MysqlConversation, MysqlScanResult, MysqlStatements, PAYLOAD_MAX,
+    PayloadReader, header, packet,
 };
-use crate::wire::Malformed;
-use crate::wire::conversation::{Activity, Conversation};
+use crate::wire::MalformedError;
+use crate::wire::conversation::{ServerActivity, SqlConversation};
 use crate::wire::outline::PreparedTexts;
-use crate::wire::sql::Names;
-use crate::wire::steps::{Listed, Message, Operand, Step, WHOLE_MAX, bind};
+use crate::wire::sql::ReservedNames;
+use crate::wire::steps::{HarmlessStatements, MessageSteps, SqlOperand, SqlStep, WHOLE_MAX, bind};
 
 /// What one session has prepared.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MysqlCommands {
     has_attributes: bool,
     /// By their numbers. The server limits how many there are.
-    prepared: HashMap<u32, Prepared>,
+    prepared: HashMap<u32, MysqlPrepared>,
     /// The steps of the statement that the last command prepares.
-    preparing: Option<Vec<Step>>,
+    preparing: Option<Vec<SqlStep>>,
     latest: u32,
     /// A text has no name until the server has given it a number.
     texts: PreparedTexts,
 }
 
 #[derive(Clone, Debug)]
-struct Prepared {
-    steps: Vec<Step>,
+struct MysqlPrepared {
+    steps: Vec<SqlStep>,
     parameters: usize,
     /// The types of the parameters. A client sends them only if they have changed.
     types: Vec<u8>,
@@ -42,7 +42,7 @@ struct Prepared {
 }
 
 /// The parts of a `COM_STMT_EXECUTE` with parameters.
-struct Execution<'a> {
+struct ExecuteParameters<'a> {
     nulls: &'a [u8],
     /// Where in the payload the byte stands that says whether types follow.
     flag_at: usize,
@@ -59,8 +59,8 @@ impl MysqlCommands {
         }
     }
 
-    /// Reads the piece that [`Conversation::peek`] has found. `None` if more of the command has to come first.
-    /// Until [`MysqlCommands::note_sent`], the start of a command may be read again.
+    /// Reads the piece that [`SqlConversation::peek`] has found. `None` if more of the command has to come first.
+    /// Until [`MysqlCommands::record_sent`], the start of a command may be read again.
     ///
     /// # Errors
     /// The gate can't tell what the command sets.
@@ -69,9 +69,9 @@ impl MysqlCommands {
         statements: &mut MysqlStatements,
         piece: &[u8],
         conversation: &MysqlConversation,
-        (names, more): (&Names, &Listed),
-    ) -> Result<Option<Message>, Malformed> {
-        let is_start = !conversation.is_sending() && conversation.activity() == Activity::Idle;
+        (names, more): (&ReservedNames, &HarmlessStatements),
+    ) -> Result<Option<MessageSteps>, MalformedError> {
+        let is_start = !conversation.is_sending() && conversation.activity() == ServerActivity::Idle;
         let len = header(piece).map_or(0, |(len, _)| HEADER + len);
         if is_start && piece.len() < len.min(WHOLE_MAX) {
             return Ok(None);
@@ -79,12 +79,12 @@ impl MysqlCommands {
         let lexer = statements.lexer(conversation);
         let found = match statements.read(piece, conversation, names)? {
             None => return Ok(None),
-            Some(Reading::Attribute(name)) => return Ok(Some(Message::Hides(name))),
-            Some(Reading::Variable(name)) => Some(name),
-            Some(Reading::Nothing) => None,
+            Some(MysqlScanResult::Attribute(name)) => return Ok(Some(MessageSteps::Hides(name))),
+            Some(MysqlScanResult::Variable(name)) => Some(name),
+            Some(MysqlScanResult::Nothing) => None,
         };
         if !is_start {
-            return Ok(Some(found.map_or(Message::Nothing, Message::Hides)));
+            return Ok(Some(found.map_or(MessageSteps::Nothing, MessageSteps::Hides)));
         }
         self.confirm(conversation);
         let payload = &piece[HEADER..];
@@ -92,36 +92,36 @@ impl MysqlCommands {
             COM_QUERY | COM_STMT_PREPARE if piece.len() == len => {
                 let (steps, work) = recognise(statements.text(payload, names)?, lexer, more);
                 if let Some(name) = found.and(work).and_then(|work| statements.find(work, names)) {
-                    return Ok(Some(Message::Hides(name)));
+                    return Ok(Some(MessageSteps::Hides(name)));
                 }
                 steps
             }
-            _ if found.is_some() => return Ok(found.map(Message::Hides)),
+            _ if found.is_some() => return Ok(found.map(MessageSteps::Hides)),
             COM_STMT_EXECUTE | COM_STMT_BULK_EXECUTE => self.execute(payload),
-            COM_RESET_CONNECTION => vec![Step::Rollback],
-            command if RUN_NOTHING.contains(&command) => return Ok(Some(Message::Nothing)),
-            _ => vec![Step::Work],
+            COM_RESET_CONNECTION => vec![SqlStep::Rollback],
+            command if RUN_NOTHING.contains(&command) => return Ok(Some(MessageSteps::Nothing)),
+            _ => vec![SqlStep::Work],
         };
         Ok(Some(match payload[0] {
-            COM_STMT_PREPARE => Message::Prepares(steps),
-            _ => Message::Runs(steps),
+            COM_STMT_PREPARE => MessageSteps::Prepares(steps),
+            _ => MessageSteps::Runs(steps),
         }))
     }
 
     /// The command that begins with `piece` goes to the server. `message` is what it does.
-    pub fn note_sent(&mut self, piece: &[u8], message: &Message) {
+    pub fn record_sent(&mut self, piece: &[u8], message: &MessageSteps) {
         let payload = &piece[HEADER..];
         match (payload[0], self.statement(payload)) {
             (COM_RESET_CONNECTION, _) => self.prepared.clear(),
             (COM_STMT_PREPARE, _) => {
-                if let Message::Prepares(steps) = message {
+                if let MessageSteps::Prepares(steps) = message {
                     self.preparing = Some(steps.clone());
                     self.texts.keep(b"", &payload[1..]);
                 }
             }
             (COM_STMT_CLOSE, Some(id)) => drop(self.prepared.remove(&id)),
             (COM_STMT_SEND_LONG_DATA | COM_STMT_RESET | COM_STMT_EXECUTE, _) => {
-                self.note_execution(payload, true)
+                self.record_execution(payload, true)
             }
             _ => {}
         }
@@ -132,7 +132,7 @@ impl MysqlCommands {
         statements: &mut MysqlStatements,
         piece: &mut [u8],
         conversation: &MysqlConversation,
-        known: (&Names, &Listed),
+        known: (&ReservedNames, &HarmlessStatements),
     ) {
         if header(piece).is_some_and(|(len, _)| HEADER + len == piece.len())
             && matches!(piece.get(HEADER), Some(&(COM_QUERY | COM_STMT_PREPARE)))
@@ -150,11 +150,11 @@ impl MysqlCommands {
         statements: &mut MysqlStatements,
         piece: &[u8],
         conversation: &MysqlConversation,
-        (names, more): (&Names, &Listed),
+        (names, more): (&ReservedNames, &HarmlessStatements),
     ) -> Option<String> {
         let payload = piece
             .get(HEADER..)
-            .filter(|_| conversation.activity() == Activity::Idle)?;
+            .filter(|_| conversation.activity() == ServerActivity::Idle)?;
         let sql = match *payload.first()? {
             COM_QUERY | COM_STMT_PREPARE => statements.text(payload, names).ok()?,
             COM_STMT_EXECUTE | COM_STMT_BULK_EXECUTE => {
@@ -167,13 +167,13 @@ impl MysqlCommands {
 
     /// The gate answers the command that begins with `piece`. Returns a command for the server, after which the
     /// server is in the state that the client expects.
-    pub fn note_refused(&mut self, piece: &[u8]) -> Option<Vec<u8>> {
+    pub fn record_refused(&mut self, piece: &[u8]) -> Option<Vec<u8>> {
         let payload = &piece[HEADER..];
         self.preparing = None;
         let id = self
             .statement(payload)
             .filter(|_| payload[0] == COM_STMT_EXECUTE)?;
-        self.note_execution(payload, false);
+        self.record_execution(payload, false);
         // It drops the values that have come in commands of their own.
         Some([&[COM_STMT_RESET][..], &id.to_le_bytes()].concat())
     }
@@ -213,7 +213,7 @@ impl MysqlCommands {
         };
         self.latest = 0;
         if let Some((id, parameters)) = conversation.prepared() {
-            let prepared = Prepared {
+            let prepared = MysqlPrepared {
                 steps,
                 parameters: parameters.into(),
                 types: Vec::new(),
@@ -242,7 +242,7 @@ impl MysqlCommands {
         Some(if id == u32::MAX { self.latest } else { id })
     }
 
-    fn note_execution(&mut self, payload: &[u8], is_sent: bool) {
+    fn record_execution(&mut self, payload: &[u8], is_sent: bool) {
         let id = self.statement(payload).unwrap_or_default();
         let executed = self.prepared.get(&id).filter(|_| payload[0] == COM_STMT_EXECUTE);
         let types = executed.and_then(|prepared| self.split(payload, prepared.parameters)?.types);
@@ -255,24 +255,24 @@ impl MysqlCommands {
         }
     }
 
-    fn execute(&self, payload: &[u8]) -> Vec<Step> {
+    fn execute(&self, payload: &[u8]) -> Vec<SqlStep> {
         let Some(prepared) = self.statement(payload).and_then(|id| self.prepared.get(&id)) else {
-            return vec![Step::Work];
+            return vec![SqlStep::Work];
         };
         let is_read =
-            prepared.steps != [Step::Work] && payload[0] == COM_STMT_EXECUTE && !prepared.has_long_data;
+            prepared.steps != [SqlStep::Work] && payload[0] == COM_STMT_EXECUTE && !prepared.has_long_data;
         let mut values = Vec::new();
         if is_read && let Some(execution) = self.split(payload, prepared.parameters) {
             // The values that can't be read stay unknown.
             let _is_whole = self.read_values(&execution, prepared, &mut values);
         }
         bind(&prepared.steps, |index| {
-            values.get(index).cloned().unwrap_or(Operand::Unknown)
+            values.get(index).cloned().unwrap_or(SqlOperand::Unknown)
         })
     }
 
-    fn split<'a>(&self, payload: &'a [u8], parameters: usize) -> Option<Execution<'a>> {
-        let mut rest = Payload(payload.get(10..).filter(|_| parameters > 0)?);
+    fn split<'a>(&self, payload: &'a [u8], parameters: usize) -> Option<ExecuteParameters<'a>> {
+        let mut rest = PayloadReader(payload.get(10..).filter(|_| parameters > 0)?);
         let count = match self.has_attributes {
             true => usize::try_from(rest.varint().ok()?).ok()?,
             false => parameters,
@@ -284,7 +284,7 @@ impl MysqlCommands {
         for _ in (0..count).take_while(|_| has_types) {
             self.take_type(&mut rest).ok()?;
         }
-        Some(Execution {
+        Some(ExecuteParameters {
             nulls,
             flag_at,
             types: has_types.then(|| &types[..types.len() - rest.0.len()]),
@@ -293,7 +293,7 @@ impl MysqlCommands {
     }
 
     /// A parameter's type, and whether it has no sign.
-    fn take_type(&self, rest: &mut Payload<'_>) -> Result<(u8, bool), Malformed> {
+    fn take_type(&self, rest: &mut PayloadReader<'_>) -> Result<(u8, bool), MalformedError> {
         let kind = rest.take(2)?;
         if self.has_attributes {
             let _name = rest.counted()?;
@@ -303,12 +303,12 @@ impl MysqlCommands {
 
     fn read_values(
         &self,
-        execution: &Execution<'_>,
-        prepared: &Prepared,
-        all: &mut Vec<Operand>,
-    ) -> Result<(), Malformed> {
-        let mut types = Payload(execution.types.unwrap_or(&prepared.types));
-        let mut values = Payload(execution.values);
+        execution: &ExecuteParameters<'_>,
+        prepared: &MysqlPrepared,
+        all: &mut Vec<SqlOperand>,
+    ) -> Result<(), MalformedError> {
+        let mut types = PayloadReader(execution.types.unwrap_or(&prepared.types));
+        let mut values = PayloadReader(execution.values);
         for index in 0..prepared.parameters.min(8 * execution.nulls.len()) {
             let (kind, is_unsigned) = self.take_type(&mut types)?;
             let is_null = execution.nulls[index / 8] >> (index % 8) & 1 == 1;
@@ -316,7 +316,7 @@ impl MysqlCommands {
                 true => None,
                 false => as_text(kind, is_unsigned, take_value(&mut values, kind)?),
             };
-            all.push(text.map_or(Operand::Unknown, Operand::Text));
+            all.push(text.map_or(SqlOperand::Unknown, SqlOperand::Text));
         }
         Ok(())
     }
@@ -328,7 +328,7 @@ fn as_text(kind: u8, is_unsigned: bool, value: &[u8]) -> Option<Vec<u8>> {
         // Decimal numbers, strings and blobs.
         0 | 15 | 246 | 249..=254 => return Some(value.to_vec()),
         1 | 2 | 3 | 8 | 9 if is_unsigned || value.last()? & 0x80 == 0 => {
-            Payload(value).number(value.len()).ok()?
+            PayloadReader(value).number(value.len()).ok()?
         }
         // JavaScript sends each number like this. A larger one may have been rounded.
         5 => {

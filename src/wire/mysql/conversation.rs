@@ -4,21 +4,21 @@
 //! file that the server has asked for. The commands of a batch (`batch.rs`) are the exception.
 
 use super::{
-    COM_CHANGE_USER, COM_INIT_DB, EOF, ERR, HEADER, LOGIN_MAX, OK, PAYLOAD_MAX, Payload, error, header,
+    COM_CHANGE_USER, COM_INIT_DB, EOF, ERR, HEADER, LOGIN_MAX, OK, PAYLOAD_MAX, PayloadReader, error, header,
 };
 use crate::base::Reason;
-use crate::wire::Malformed;
-use crate::wire::conversation::{Activity, Conversation, Upcoming, interrupts};
+use crate::wire::MalformedError;
+use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation, interrupts};
 
 /// The state of one session.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MysqlConversation {
     has_eof_packets: bool,
-    expected: Expected,
+    expected: ExpectedPacket,
     /// What is expected once the client's present message is whole.
-    after_sending: Expected,
-    sending: Progress,
-    receiving: Progress,
+    after_sending: ExpectedPacket,
+    sending: PacketProgress,
+    receiving: PacketProgress,
     /// The sequence number of the next packet of an answer.
     sequence: u8,
     /// The command may open a cursor. Its result then has columns, but no rows.
@@ -41,14 +41,14 @@ pub struct MysqlConversation {
 
 /// The form of the answer to a command.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Awaited {
-    first: Expected,
+pub(crate) struct ResponseShape {
+    first: ExpectedPacket,
     wants_cursor: bool,
 }
 
 /// The next message of a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum Expected {
+enum ExpectedPacket {
     #[default]
     Command,
     /// The client's file for `LOAD DATA LOCAL`, up to an empty packet.
@@ -69,25 +69,25 @@ enum Expected {
 
 /// How far a message has come.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-struct Progress {
+struct PacketProgress {
     /// The bytes of the present packet that are still to come.
     left: usize,
     /// The next packet belongs to the same message.
     continues: bool,
 }
 
-impl Awaited {
+impl ResponseShape {
     /// `command` is the start of a payload.
     #[inline]
-    pub(crate) fn after(command: &[u8]) -> Awaited {
-        Awaited {
+    pub(crate) fn after(command: &[u8]) -> ResponseShape {
+        ResponseShape {
             first: match command.first().copied() {
-                Some(COM_STMT_SEND_LONG_DATA | COM_STMT_CLOSE) => Expected::Command,
-                Some(COM_STMT_PREPARE) => Expected::Prepared,
-                Some(COM_FIELD_LIST | COM_STMT_FETCH) => Expected::Rows,
-                Some(COM_STATISTICS) => Expected::Packets(1),
-                Some(COM_BINLOG_DUMP | COM_BINLOG_DUMP_GTID) => Expected::Binlog,
-                _ => Expected::Result,
+                Some(COM_STMT_SEND_LONG_DATA | COM_STMT_CLOSE) => ExpectedPacket::Command,
+                Some(COM_STMT_PREPARE) => ExpectedPacket::Prepared,
+                Some(COM_FIELD_LIST | COM_STMT_FETCH) => ExpectedPacket::Rows,
+                Some(COM_STATISTICS) => ExpectedPacket::Packets(1),
+                Some(COM_BINLOG_DUMP | COM_BINLOG_DUMP_GTID) => ExpectedPacket::Binlog,
+                _ => ExpectedPacket::Result,
             },
             wants_cursor: matches!(command, [COM_STMT_EXECUTE, _, _, _, _, flags, ..] if flags & 1 != 0),
         }
@@ -95,13 +95,13 @@ impl Awaited {
 
     /// Whether the command gets no answer.
     pub(crate) fn is_nothing(self) -> bool {
-        self.first == Expected::Command
+        self.first == ExpectedPacket::Command
     }
 }
 
-impl Progress {
-    fn of_packet(len: usize) -> Progress {
-        Progress {
+impl PacketProgress {
+    fn of_packet(len: usize) -> PacketProgress {
+        PacketProgress {
             left: HEADER + len,
             continues: len == PAYLOAD_MAX,
         }
@@ -126,14 +126,14 @@ impl MysqlConversation {
     #[must_use]
     pub fn logging_in(sequence: u8) -> Self {
         Self {
-            expected: Expected::Result,
+            expected: ExpectedPacket::Result,
             sequence,
             ..Self::default()
         }
     }
 
     /// Notes the OK packet that ends a login.
-    pub(crate) fn note_login(&mut self, ok: &[u8]) {
+    pub(crate) fn record_login(&mut self, ok: &[u8]) {
         self.flags = self.status(ok).unwrap_or_default();
     }
 
@@ -170,127 +170,137 @@ impl MysqlConversation {
     /// Whether the server works inside a transaction, and can get a further command of a batch. An error may have ended
     /// the transaction, and doesn't say so.
     pub(super) fn has_room(&self) -> bool {
-        self.is_answering() && self.in_transaction && !self.has_failed && self.queued < QUEUED_MAX
+        self.is_responding() && self.in_transaction && !self.has_failed && self.queued < QUEUED_MAX
     }
 
     #[inline]
-    fn is_answering(&self) -> bool {
-        !matches!(self.expected, Expected::Command | Expected::File)
+    fn is_responding(&self) -> bool {
+        !matches!(self.expected, ExpectedPacket::Command | ExpectedPacket::File)
     }
 
     /// If the present answer has ended, the next one is for the next command of the batch.
-    fn go_on_in_batch(&mut self) -> Result<(), Malformed> {
+    fn go_on_in_batch(&mut self) -> Result<(), MalformedError> {
         match self.expected {
-            Expected::File => {
-                return Err(Malformed(
+            ExpectedPacket::File => {
+                return Err(MalformedError(
                     "the server has asked for a file in the middle of a batch",
                 ));
             }
-            Expected::Command => (self.expected, self.sequence) = (Expected::Result, 1),
+            ExpectedPacket::Command => (self.expected, self.sequence) = (ExpectedPacket::Result, 1),
             _ => return Ok(()),
         }
         self.queued -= 1;
         Ok(())
     }
 
-    /// In place of [`Conversation::send`], for a reader that lets commands pass early: the next packets answer this one.
-    pub(crate) fn await_answer(&mut self, awaited: Awaited) {
-        self.expected = self.note_command(awaited);
+    /// In place of [`SqlConversation::send`], for a reader that lets commands pass early: the next packets answer this one.
+    pub(crate) fn await_response(&mut self, shape: ResponseShape) {
+        self.expected = self.record_command(shape);
     }
 
-    /// In place of [`Conversation::receive`], for that reader: takes a whole packet of the server by its start.
-    pub(crate) fn receive_packet(&mut self, start: &[u8]) -> Result<(), Malformed> {
+    /// In place of [`SqlConversation::receive`], for that reader: takes a whole packet of the server by its start.
+    pub(crate) fn receive_packet(&mut self, start: &[u8]) -> Result<(), MalformedError> {
         // The server sends nothing until it has the whole file.
-        if self.expected == Expected::File {
-            self.expected = Expected::Result;
+        if self.expected == ExpectedPacket::File {
+            self.expected = ExpectedPacket::Result;
         }
         self.receive(start)?;
         self.receiving.left = 0;
         Ok(())
     }
 
-    fn after_client(&mut self, start: &[u8]) -> Expected {
-        if self.expected == Expected::File {
+    fn after_client(&mut self, start: &[u8]) -> ExpectedPacket {
+        if self.expected == ExpectedPacket::File {
             return if start.is_empty() {
-                Expected::Result
+                ExpectedPacket::Result
             } else {
-                Expected::File
+                ExpectedPacket::File
             };
         }
-        self.note_command(Awaited::after(start))
+        self.record_command(ResponseShape::after(start))
     }
 
-    fn note_command(&mut self, awaited: Awaited) -> Expected {
-        (self.wants_cursor, self.is_batch) = (awaited.wants_cursor, false);
-        if awaited.first == Expected::Prepared {
+    fn record_command(&mut self, shape: ResponseShape) -> ExpectedPacket {
+        (self.wants_cursor, self.is_batch) = (shape.wants_cursor, false);
+        if shape.first == ExpectedPacket::Prepared {
             self.prepared = None;
         }
-        awaited.first
+        shape.first
     }
 
     /// What follows the server's message that has `len` bytes in its first packet, and begins with `start`.
     #[inline]
-    fn after_server(&mut self, start: &[u8], len: usize) -> Result<Expected, Malformed> {
+    fn after_server(&mut self, start: &[u8], len: usize) -> Result<ExpectedPacket, MalformedError> {
         Ok(match (self.expected, start.first().copied()) {
             (_, Some(ERR)) => {
                 self.has_failed = true;
                 // The error's number and a `#` stand before its SQLSTATE.
                 self.is_interrupted |= start.get(4..).is_none_or(interrupts);
-                Expected::Command
+                ExpectedPacket::Command
             }
             // A row can begin with this byte too, but only if it fills its packet.
-            (Expected::Rows | Expected::Binlog | Expected::Result, Some(EOF)) if len < PAYLOAD_MAX => {
+            (ExpectedPacket::Rows | ExpectedPacket::Binlog | ExpectedPacket::Result, Some(EOF))
+                if len < PAYLOAD_MAX =>
+            {
                 self.after_result(start)?
             }
-            (Expected::Rows | Expected::Binlog, _) => self.expected,
-            (Expected::Result, Some(OK)) => self.after_result(start)?,
-            (Expected::Result, Some(LOCAL_FILE)) => Expected::File,
-            (Expected::Result, _) => Expected::Columns(Payload(start).varint()?),
-            (Expected::Columns(left @ 2..), _) => Expected::Columns(left - 1),
-            (Expected::Columns(_), _) if self.has_eof_packets => Expected::ColumnsEnd,
-            (Expected::Columns(_), _) => Expected::Rows,
+            (ExpectedPacket::Rows | ExpectedPacket::Binlog, _) => self.expected,
+            (ExpectedPacket::Result, Some(OK)) => self.after_result(start)?,
+            (ExpectedPacket::Result, Some(LOCAL_FILE)) => ExpectedPacket::File,
+            (ExpectedPacket::Result, _) => ExpectedPacket::Columns(PayloadReader(start).varint()?),
+            (ExpectedPacket::Columns(left @ 2..), _) => ExpectedPacket::Columns(left - 1),
+            (ExpectedPacket::Columns(_), _) if self.has_eof_packets => ExpectedPacket::ColumnsEnd,
+            (ExpectedPacket::Columns(_), _) => ExpectedPacket::Rows,
             // A procedure with a cursor of its own sets the flag too, and then sends rows and more results.
-            (Expected::ColumnsEnd, Some(EOF)) => match self.status(start)? & (CURSOR_EXISTS | MORE_RESULTS) {
-                CURSOR_EXISTS if self.wants_cursor => self.after_result(start)?,
-                _ => Expected::Rows,
-            },
-            (Expected::Prepared, Some(OK)) => self.after_prepared(start)?,
-            (Expected::Packets(left @ 2..), _) => Expected::Packets(left - 1),
-            (Expected::Packets(_), _) => Expected::Command,
-            (Expected::Command | Expected::File | Expected::ColumnsEnd | Expected::Prepared, _) => {
-                return Err(Malformed(
+            (ExpectedPacket::ColumnsEnd, Some(EOF)) => {
+                match self.status(start)? & (CURSOR_EXISTS | MORE_RESULTS) {
+                    CURSOR_EXISTS if self.wants_cursor => self.after_result(start)?,
+                    _ => ExpectedPacket::Rows,
+                }
+            }
+            (ExpectedPacket::Prepared, Some(OK)) => self.after_prepared(start)?,
+            (ExpectedPacket::Packets(left @ 2..), _) => ExpectedPacket::Packets(left - 1),
+            (ExpectedPacket::Packets(_), _) => ExpectedPacket::Command,
+            (
+                ExpectedPacket::Command
+                | ExpectedPacket::File
+                | ExpectedPacket::ColumnsEnd
+                | ExpectedPacket::Prepared,
+                _,
+            ) => {
+                return Err(MalformedError(
                     "the server sent a packet that fencegate did not expect",
                 ));
             }
         })
     }
 
-    fn after_result(&mut self, start: &[u8]) -> Result<Expected, Malformed> {
+    fn after_result(&mut self, start: &[u8]) -> Result<ExpectedPacket, MalformedError> {
         let status = self.status(start)?;
         self.in_transaction = status & IN_TRANSACTION != 0;
         (self.flags, self.has_failed) = (status, false);
         Ok(if status & MORE_RESULTS == 0 {
-            Expected::Command
+            ExpectedPacket::Command
         } else {
-            Expected::Result
+            ExpectedPacket::Result
         })
     }
 
-    fn after_prepared(&mut self, start: &[u8]) -> Result<Expected, Malformed> {
-        let mut rest = Payload(start);
+    fn after_prepared(&mut self, start: &[u8]) -> Result<ExpectedPacket, MalformedError> {
+        let mut rest = PayloadReader(start);
         let (_ok, id, columns, parameters) =
             (rest.take(1)?, rest.number(4)?, rest.number(2)?, rest.number(2)?);
         self.prepared = Some((id as u32, parameters as u16));
         let packets = |count: u64| count + u64::from(count > 0 && self.has_eof_packets);
         Ok(match packets(columns) + packets(parameters) {
-            0 => Expected::Command,
-            count => Expected::Packets(count),
+            0 => ExpectedPacket::Command,
+            count => ExpectedPacket::Packets(count),
         })
     }
 
     /// The status flags of an OK or an EOF packet.
-    fn status(&self, start: &[u8]) -> Result<u64, Malformed> {
-        let mut rest = Payload(start);
+    fn status(&self, start: &[u8]) -> Result<u64, MalformedError> {
+        let mut rest = PayloadReader(start);
         if rest.take(1)? == [EOF] && (self.has_eof_packets || start.len() == 5) {
             let _warnings = rest.take(2)?;
         } else {
@@ -300,35 +310,37 @@ impl MysqlConversation {
     }
 }
 
-impl Conversation for MysqlConversation {
+impl SqlConversation for MysqlConversation {
     const QUIT: &'static [u8] = &[1, 0, 0, 0, COM_QUIT];
 
-    fn peek(&self, bytes: &[u8]) -> Result<Upcoming, Malformed> {
+    fn peek(&self, bytes: &[u8]) -> Result<ClientInput, MalformedError> {
         if self.sending.left > 0 && !bytes.is_empty() {
-            return Ok(Upcoming::Piece(self.sending.left.min(bytes.len())));
+            return Ok(ClientInput::Piece(self.sending.left.min(bytes.len())));
         }
         let Some((len, sequence, start)) = packet_start(bytes) else {
-            return Ok(Upcoming::Incomplete);
+            return Ok(ClientInput::Incomplete);
         };
-        let piece = Upcoming::Piece(bytes.len().min(HEADER + len));
-        if self.sending.continues || self.expected == Expected::File {
+        let piece = ClientInput::Piece(bytes.len().min(HEADER + len));
+        if self.sending.continues || self.expected == ExpectedPacket::File {
             return Ok(piece);
         }
-        if self.expected != Expected::Command || self.is_receiving() {
-            return Ok(Upcoming::Early);
+        if self.expected != ExpectedPacket::Command || self.is_receiving() {
+            return Ok(ClientInput::Early);
         }
         match start.first().copied() {
-            _ if sequence != 0 => Err(Malformed("the client's packets are out of order")),
-            Some(COM_QUIT) => Ok(Upcoming::Quit),
+            _ if sequence != 0 => Err(MalformedError("the client's packets are out of order")),
+            Some(COM_QUIT) => Ok(ClientInput::Quit),
             Some(COM_INIT_DB | COM_CHANGE_USER) if len > LOGIN_MAX => {
-                Err(Malformed("the command is too long"))
+                Err(MalformedError("the command is too long"))
             }
-            Some(COM_INIT_DB | COM_CHANGE_USER) if bytes.len() < HEADER + len => Ok(Upcoming::Incomplete),
-            Some(COM_INIT_DB | COM_CHANGE_USER) => Ok(Upcoming::ForGate(HEADER + len)),
+            Some(COM_INIT_DB | COM_CHANGE_USER) if bytes.len() < HEADER + len => Ok(ClientInput::Incomplete),
+            Some(COM_INIT_DB | COM_CHANGE_USER) => Ok(ClientInput::ForGate(HEADER + len)),
             // MySQL answers these only if they are too short. That error would pass for the next answer.
             Some(COM_STMT_CLOSE) if len < 5 => Err(super::SHORT),
             Some(COM_STMT_SEND_LONG_DATA) if len < 7 => Err(super::SHORT),
-            None | Some(COM_CLONE | COM_MULTI) => Err(Malformed("fencegate does not support this command")),
+            None | Some(COM_CLONE | COM_MULTI) => {
+                Err(MalformedError("fencegate does not support this command"))
+            }
             Some(_) => Ok(piece),
         }
     }
@@ -337,14 +349,14 @@ impl Conversation for MysqlConversation {
         if self.sending.left == 0 {
             let (len, sequence, start) = packet_start(piece).expect("peek has read this start");
             if !self.sending.continues {
-                if self.is_answering() {
-                    self.queued += u16::from(!Awaited::after(start).is_nothing());
+                if self.is_responding() {
+                    self.queued += u16::from(!ResponseShape::after(start).is_nothing());
                     self.is_batch = true;
                     return;
                 }
                 self.after_sending = self.after_client(start);
             }
-            (self.sending, self.sequence) = (Progress::of_packet(len), sequence.wrapping_add(1));
+            (self.sending, self.sequence) = (PacketProgress::of_packet(len), sequence.wrapping_add(1));
         }
         self.sending.left -= piece.len();
         if !self.is_sending() {
@@ -353,7 +365,7 @@ impl Conversation for MysqlConversation {
     }
 
     #[inline]
-    fn receive(&mut self, bytes: &[u8]) -> Result<usize, Malformed> {
+    fn receive(&mut self, bytes: &[u8]) -> Result<usize, MalformedError> {
         if self.receiving.left == 0 {
             let Some((len, sequence, start)) = packet_start(bytes).filter(|_| !self.is_own_due) else {
                 return Ok(0);
@@ -361,7 +373,7 @@ impl Conversation for MysqlConversation {
             if !self.receiving.continues {
                 self.expected = self.after_server(start, len)?;
             }
-            (self.receiving, self.sequence) = (Progress::of_packet(len), sequence.wrapping_add(1));
+            (self.receiving, self.sequence) = (PacketProgress::of_packet(len), sequence.wrapping_add(1));
             if self.queued > 0 {
                 self.go_on_in_batch()?;
             }
@@ -372,7 +384,7 @@ impl Conversation for MysqlConversation {
     }
 
     #[inline]
-    fn receive_own(&mut self, bytes: &[u8]) -> Result<usize, Malformed> {
+    fn receive_own(&mut self, bytes: &[u8]) -> Result<usize, MalformedError> {
         if !self.is_own_due {
             return Ok(0);
         }
@@ -383,7 +395,7 @@ impl Conversation for MysqlConversation {
                 self.is_own_due = false;
                 Ok(HEADER + len)
             }
-            Some(_) => Err(Malformed("the server has refused to begin a transaction")),
+            Some(_) => Err(MalformedError("the server has refused to begin a transaction")),
         }
     }
 
@@ -391,12 +403,12 @@ impl Conversation for MysqlConversation {
         !self.is_receiving() && bytes.get(HEADER) == Some(&ERR)
     }
 
-    fn activity(&self) -> Activity {
+    fn activity(&self) -> ServerActivity {
         match self.expected {
-            Expected::Command if !self.is_receiving() && !self.is_own_due => Activity::Idle,
-            Expected::Binlog => Activity::Idle,
-            Expected::File => Activity::Unfinished,
-            _ => Activity::Working,
+            ExpectedPacket::Command if !self.is_receiving() && !self.is_own_due => ServerActivity::Idle,
+            ExpectedPacket::Binlog => ServerActivity::Idle,
+            ExpectedPacket::File => ServerActivity::Unfinished,
+            _ => ServerActivity::Working,
         }
     }
 
@@ -426,7 +438,7 @@ impl Conversation for MysqlConversation {
     }
 
     fn error(&self, _: Reason, text: &str) -> Option<Vec<u8>> {
-        let client_reads = !matches!(self.expected, Expected::Command | Expected::File);
+        let client_reads = !matches!(self.expected, ExpectedPacket::Command | ExpectedPacket::File);
         client_reads.then(|| error(self.sequence, text))
     }
 }

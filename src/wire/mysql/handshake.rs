@@ -1,13 +1,13 @@
 //! The server's greeting and the client's login. Both lose the capabilities that would change where an answer
 //! ends in a way that the gate doesn't know.
 
-use super::{COM_CHANGE_USER, Payload};
-use crate::wire::Malformed;
-use crate::wire::sql::Encoding;
+use super::{COM_CHANGE_USER, PayloadReader};
+use crate::wire::MalformedError;
+use crate::wire::sql::ClientEncoding;
 
 /// The server's first packet.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Greeting {
+pub struct MysqlGreeting {
     /// The number of the session, for `KILL`.
     pub connection_id: u64,
     version: Vec<u8>,
@@ -18,22 +18,22 @@ pub struct Greeting {
     nonce: Vec<u8>,
 }
 
-impl Greeting {
+impl MysqlGreeting {
     /// Reads the payload.
     ///
     /// # Errors
     /// It is not the greeting of a server of version 4.1 or newer.
-    pub fn parse(payload: &[u8]) -> Result<Greeting, Malformed> {
-        let mut rest = Payload(payload);
+    pub fn parse(payload: &[u8]) -> Result<MysqlGreeting, MalformedError> {
+        let mut rest = PayloadReader(payload);
         if rest.number(1)? != 10 {
-            return Err(Malformed("the server does not speak MySQL's protocol"));
+            return Err(MalformedError("the server does not speak MySQL's protocol"));
         }
         let version = rest.terminated()?.to_vec();
         let connection_id = rest.number(4)?;
         let nonce = &rest.take(9)?[..8];
         let capabilities_at = payload.len() - rest.0.len();
         let fixed = rest.take(18)?;
-        Ok(Greeting {
+        Ok(MysqlGreeting {
             connection_id,
             version,
             capabilities: u32::from_le_bytes([fixed[0], fixed[1], fixed[5], fixed[6]]),
@@ -80,9 +80,9 @@ pub struct LoginPacket {
     pub database: Vec<u8>,
     /// The connection attributes.
     pub attributes: Vec<(Vec<u8>, Vec<u8>)>,
-    terms: LoginTerms,
+    terms: SessionCapabilities,
     /// The proof of the password, with its length.
-    proof: Vec<u8>,
+    auth_response: Vec<u8>,
     plugin: Vec<u8>,
     /// The character set of a `COM_CHANGE_USER`; `None` in the first login.
     changed_charset: Option<Vec<u8>>,
@@ -90,7 +90,7 @@ pub struct LoginPacket {
 
 /// The part of the first login that holds for the whole session.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct LoginTerms {
+pub(crate) struct SessionCapabilities {
     capabilities: u32,
     /// The largest packet, the character set, and MariaDB's capabilities.
     fixed: [u8; TLS_REQUEST - 4],
@@ -103,7 +103,7 @@ impl LoginPacket {
     #[must_use]
     pub fn asks_for_tls(payload: &[u8]) -> bool {
         payload.len() == TLS_REQUEST
-            && Payload(payload)
+            && PayloadReader(payload)
                 .number(4)
                 .is_ok_and(|flags| flags as u32 & SSL != 0)
     }
@@ -112,16 +112,16 @@ impl LoginPacket {
     ///
     /// # Errors
     /// It is malformed, or needs a capability that the gate has not offered.
-    pub fn parse(payload: &[u8], greeting: &Greeting) -> Result<LoginPacket, Malformed> {
-        let mut rest = Payload(payload);
+    pub fn parse(payload: &[u8], greeting: &MysqlGreeting) -> Result<LoginPacket, MalformedError> {
+        let mut rest = PayloadReader(payload);
         let wanted = rest.number(4)? as u32;
         if wanted & PROTOCOL_41 == 0 || wanted & SECURE_CONNECTION == 0 {
-            return Err(Malformed(
+            return Err(MalformedError(
                 "the client must speak version 4.1 of MySQL's protocol, or a newer one",
             ));
         }
         if wanted & COMPRESSION != 0 {
-            return Err(Malformed(
+            return Err(MalformedError(
                 "fencegate can't read compressed sessions; turn compression off in the client",
             ));
         }
@@ -131,13 +131,13 @@ impl LoginPacket {
         fixed.copy_from_slice(rest.take(TLS_REQUEST - 4)?);
         keep_known_of_mariadb(&mut fixed[24..]);
         Ok(LoginPacket {
-            terms: LoginTerms {
+            terms: SessionCapabilities {
                 capabilities,
                 fixed,
                 nonce: greeting.nonce.as_slice().into(),
             },
             user: rest.terminated()?.to_vec(),
-            proof: proof(&mut rest, capabilities & LONG_PROOF != 0)?,
+            auth_response: auth_response(&mut rest, capabilities & LONG_AUTH_RESPONSE != 0)?,
             database: optional_text(&mut rest, capabilities & WITH_DATABASE != 0)?,
             plugin: optional_text(&mut rest, capabilities & PLUGIN != 0)?,
             attributes: attributes(&mut rest, capabilities & ATTRIBUTES != 0)?,
@@ -149,15 +149,15 @@ impl LoginPacket {
     ///
     /// # Errors
     /// It is malformed.
-    pub fn parse_change(&self, payload: &[u8]) -> Result<LoginPacket, Malformed> {
+    pub fn parse_change(&self, payload: &[u8]) -> Result<LoginPacket, MalformedError> {
         self.terms.parse_change(payload)
     }
 
-    pub(crate) fn terms(&self) -> &LoginTerms {
+    pub(crate) fn terms(&self) -> &SessionCapabilities {
         &self.terms
     }
 
-    pub(crate) fn into_terms(self) -> LoginTerms {
+    pub(crate) fn into_terms(self) -> SessionCapabilities {
         self.terms
     }
 
@@ -166,7 +166,7 @@ impl LoginPacket {
     /// # Errors
     /// The server would convert them from another character set, or take quotes away. One database could
     /// then have two names, and so two fences.
-    pub fn check_names(&self) -> Result<(), Malformed> {
+    pub fn check_names(&self) -> Result<(), MalformedError> {
         let collation = self.collation();
         let is_utf8 = matches!(collation, [33 | 45 | 46 | 83 | 192..=215 | 224..=247 | 255, rest @ ..] if matches!(rest, [] | [0]));
         // swe7 and the character set for file names give some ASCII bytes another meaning.
@@ -174,7 +174,7 @@ impl LoginPacket {
         let is_clear =
             |name: &[u8]| name.is_ascii() && keeps_ascii || is_utf8 && str::from_utf8(name).is_ok();
         if !is_clear(&self.user) || !is_clear(&self.database) {
-            return Err(Malformed(
+            return Err(MalformedError(
                 "the name of this user or database needs the character set utf8mb4",
             ));
         }
@@ -182,7 +182,7 @@ impl LoginPacket {
             || self.database.starts_with(b"#mysql50#")
             || self.database.ends_with(b" ")
         {
-            true => Err(Malformed(
+            true => Err(MalformedError(
                 "the server could read the name of the user or the database in another way",
             )),
             false => Ok(()),
@@ -190,12 +190,12 @@ impl LoginPacket {
     }
 
     /// The client's encoding, until a statement changes it.
-    pub(super) fn encoding(&self) -> Encoding {
+    pub(super) fn encoding(&self) -> ClientEncoding {
         match self.collation() {
-            [_, 1..=255] => Encoding::Ascii,
-            [13 | 88 | 95 | 96, ..] => Encoding::ShiftJis,
-            [1 | 28 | 84 | 87 | 248..=250, ..] => Encoding::Pairs,
-            _ => Encoding::Ascii,
+            [_, 1..=255] => ClientEncoding::Ascii,
+            [13 | 88 | 95 | 96, ..] => ClientEncoding::ShiftJis,
+            [1 | 28 | 84 | 87 | 248..=250, ..] => ClientEncoding::Pairs,
+            _ => ClientEncoding::Ascii,
         }
     }
 
@@ -271,7 +271,7 @@ impl LoginPacket {
         } else {
             self.start(tls)
         };
-        payload.extend([&self.user, &[0][..], &self.proof].concat());
+        payload.extend([&self.user, &[0][..], &self.auth_response].concat());
         if is_change || self.terms.capabilities & WITH_DATABASE != 0 {
             payload.extend(self.database.iter().chain(&[0]));
         }
@@ -293,15 +293,15 @@ impl LoginPacket {
     }
 }
 
-impl LoginTerms {
+impl SessionCapabilities {
     /// See [`LoginPacket::parse_change`].
-    pub(crate) fn parse_change(&self, payload: &[u8]) -> Result<LoginPacket, Malformed> {
-        let mut rest = Payload(payload);
+    pub(crate) fn parse_change(&self, payload: &[u8]) -> Result<LoginPacket, MalformedError> {
+        let mut rest = PayloadReader(payload);
         let _command = rest.take(1)?;
         Ok(LoginPacket {
             terms: self.clone(),
             user: rest.terminated()?.to_vec(),
-            proof: proof(&mut rest, false)?,
+            auth_response: auth_response(&mut rest, false)?,
             database: rest.terminated()?.to_vec(),
             changed_charset: Some(rest.take(2).unwrap_or(&[self.fixed[4], 0]).to_vec()),
             plugin: optional_text(&mut rest, self.capabilities & PLUGIN != 0)?,
@@ -334,19 +334,19 @@ impl std::fmt::Debug for LoginPacket {
 
 /// The new nonce, if this payload of the server begins the password check anew.
 pub(crate) fn switched_nonce(payload: &[u8]) -> Option<&[u8]> {
-    let mut rest = Payload(payload.strip_prefix(&[SWITCH])?);
+    let mut rest = PayloadReader(payload.strip_prefix(&[SWITCH])?);
     let _plugin = rest.terminated().ok()?;
     rest.take(NONCE).ok()
 }
 
-fn proof(rest: &mut Payload<'_>, may_be_long: bool) -> Result<Vec<u8>, Malformed> {
+fn auth_response(rest: &mut PayloadReader<'_>, may_be_long: bool) -> Result<Vec<u8>, MalformedError> {
     if !may_be_long && rest.0.first().is_some_and(|len| *len > 250) {
-        return Err(Malformed("the proof of the password is too long"));
+        return Err(MalformedError("the proof of the password is too long"));
     }
     rest.counted().map(counted)
 }
 
-fn optional_text(rest: &mut Payload<'_>, is_announced: bool) -> Result<Vec<u8>, Malformed> {
+fn optional_text(rest: &mut PayloadReader<'_>, is_announced: bool) -> Result<Vec<u8>, MalformedError> {
     match is_announced && !rest.0.is_empty() {
         true => rest.terminated().map(<[u8]>::to_vec),
         false => Ok(Vec::new()),
@@ -355,18 +355,23 @@ fn optional_text(rest: &mut Payload<'_>, is_announced: bool) -> Result<Vec<u8>, 
 
 const OPTIONAL_DATABASE: &[u8] = b"fencing_optional_database";
 
-type Attributes = Vec<(Vec<u8>, Vec<u8>)>;
+type ConnectionAttributes = Vec<(Vec<u8>, Vec<u8>)>;
 
-fn attributes(rest: &mut Payload<'_>, is_announced: bool) -> Result<Attributes, Malformed> {
+fn attributes(
+    rest: &mut PayloadReader<'_>,
+    is_announced: bool,
+) -> Result<ConnectionAttributes, MalformedError> {
     let mut all = Vec::new();
-    let mut block = Payload(if is_announced && !rest.0.is_empty() {
+    let mut block = PayloadReader(if is_announced && !rest.0.is_empty() {
         rest.counted()?
     } else {
         &[]
     });
     while !block.0.is_empty() {
         if all.len() == ATTRIBUTES_MAX {
-            return Err(Malformed("the login has more than 1000 connection attributes"));
+            return Err(MalformedError(
+                "the login has more than 1000 connection attributes",
+            ));
         }
         all.push((block.counted()?.to_vec(), block.counted()?.to_vec()));
     }
@@ -414,7 +419,7 @@ const SSL: u32 = 1 << 11;
 pub(super) const SECURE_CONNECTION: u32 = 1 << 15;
 pub(super) const PLUGIN: u32 = 1 << 19;
 pub(super) const ATTRIBUTES: u32 = 1 << 20;
-pub(super) const LONG_PROOF: u32 = 1 << 21;
+pub(super) const LONG_AUTH_RESPONSE: u32 = 1 << 21;
 const DEPRECATE_EOF: u32 = 1 << 24;
 const OPTIONAL_METADATA: u32 = 1 << 25;
 const QUERY_ATTRIBUTES: u32 = 1 << 27;

@@ -3,11 +3,11 @@
 
 use memchr::memchr2;
 
-use crate::wire::sql::{Encoding, Kept, Syntax, is_in_word, is_space};
+use crate::wire::sql::{ClientEncoding, LexemePrefix, StringSyntax, is_in_word, is_space};
 
-/// The kind of a lexeme. Its text is in [`Lexer::text`].
+/// The kind of a lexeme. Its text is in [`MysqlLexer::text`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Lexeme {
+pub enum MysqlLexeme {
     /// A keyword, a number, or a name without quotes.
     Word,
     /// A string, or a name in quotes.
@@ -19,16 +19,16 @@ pub enum Lexeme {
 
 /// The state between two bytes of one text.
 #[derive(Clone, Debug, Default)]
-pub struct Lexer {
+pub struct MysqlLexer {
     /// The last lexeme, without its quotes.
-    pub text: Kept,
+    pub text: LexemePrefix,
     /// How the next bytes are read.
-    pub syntax: Syntax,
+    pub syntax: StringSyntax,
     /// `sql_mode` has `ANSI_QUOTES`: double quotes hold a name, which has no escapes.
     pub has_ansi_quotes: bool,
     /// The last lexeme has an escape that its text doesn't show exactly.
     pub is_inexact: bool,
-    state: State,
+    state: MysqlLexerState,
     is_variable: bool,
     is_in_pair: bool,
     /// Inside `/*! … */`.
@@ -36,7 +36,7 @@ pub struct Lexer {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum State {
+enum MysqlLexerState {
     #[default]
     Between,
     Word,
@@ -58,17 +58,19 @@ enum State {
     Quote(u8),
 }
 
-impl Lexer {
+impl MysqlLexer {
     /// Begins another text.
     pub fn restart(&mut self) {
-        (self.state, self.is_in_pair, self.is_conditional) = (State::Between, false, false);
+        (self.state, self.is_in_pair, self.is_conditional) = (MysqlLexerState::Between, false, false);
     }
 
     /// Takes bytes up to the end of the next lexeme. `None` if they end before it.
     #[inline]
-    pub fn next(&mut self, bytes: &mut &[u8]) -> Option<Lexeme> {
+    pub fn next(&mut self, bytes: &mut &[u8]) -> Option<MysqlLexeme> {
         loop {
-            if let (State::Quoted(quote), Encoding::Ascii) = (self.state, self.syntax.encoding) {
+            if let (MysqlLexerState::Quoted(quote), ClientEncoding::Ascii) =
+                (self.state, self.syntax.encoding)
+            {
                 let (run, rest) = bytes.split_at(memchr2(quote, b'\\', bytes).unwrap_or(bytes.len()));
                 self.text.extend(run);
                 *bytes = rest;
@@ -77,7 +79,7 @@ impl Lexer {
             let mut is_in_pair = self.is_in_pair;
             let byte = self.syntax.encoding.unmask(byte, &mut is_in_pair);
             if let Some(ended) = self.end_before(byte) {
-                self.state = State::Between;
+                self.state = MysqlLexerState::Between;
                 return Some(ended);
             }
             (*bytes, self.is_in_pair) = (rest, is_in_pair);
@@ -89,82 +91,96 @@ impl Lexer {
 
     /// The lexeme that has ended, if this byte doesn't belong to it.
     #[inline]
-    fn end_before(&self, byte: u8) -> Option<Lexeme> {
+    fn end_before(&self, byte: u8) -> Option<MysqlLexeme> {
         let or_variable = |lexeme| {
             if self.is_variable {
-                Lexeme::Variable
+                MysqlLexeme::Variable
             } else {
                 lexeme
             }
         };
         match (self.state, byte) {
-            (State::Word, b'.') if self.is_variable => None,
-            (State::Word, _) if !is_in_word(byte) => Some(or_variable(Lexeme::Word)),
-            (State::Quote(quote), _) if byte != quote => Some(or_variable(Lexeme::Quoted)),
-            (State::After(b'-'), b'-') | (State::After(b'/'), b'*') | (State::After(b'*'), b'/') => None,
-            (State::After(b'@'), b'@' | b'\'' | b'"' | b'`' | b'.') => None,
-            (State::After(b'@'), _) if is_in_word(byte) => None,
-            (State::After(sign), _) => Some(Lexeme::Sign(sign)),
-            (State::Dashes, _) if byte > b' ' && !matches!(byte, b'-' | 0x7F) => Some(Lexeme::Sign(b'-')),
+            (MysqlLexerState::Word, b'.') if self.is_variable => None,
+            (MysqlLexerState::Word, _) if !is_in_word(byte) => Some(or_variable(MysqlLexeme::Word)),
+            (MysqlLexerState::Quote(quote), _) if byte != quote => Some(or_variable(MysqlLexeme::Quoted)),
+            (MysqlLexerState::After(b'-'), b'-')
+            | (MysqlLexerState::After(b'/'), b'*')
+            | (MysqlLexerState::After(b'*'), b'/') => None,
+            (MysqlLexerState::After(b'@'), b'@' | b'\'' | b'"' | b'`' | b'.') => None,
+            (MysqlLexerState::After(b'@'), _) if is_in_word(byte) => None,
+            (MysqlLexerState::After(sign), _) => Some(MysqlLexeme::Sign(sign)),
+            (MysqlLexerState::Dashes, _) if byte > b' ' && !matches!(byte, b'-' | 0x7F) => {
+                Some(MysqlLexeme::Sign(b'-'))
+            }
             _ => None,
         }
     }
 
     /// Takes a byte. Returns it if it is a lexeme of its own.
     #[inline]
-    fn take(&mut self, byte: u8) -> Option<Lexeme> {
+    fn take(&mut self, byte: u8) -> Option<MysqlLexeme> {
         self.state = match (self.state, byte) {
-            (State::Version, b'0'..=b'9') => State::Version,
-            (State::Between | State::Version, _) => return self.begin(byte, false),
-            (State::Word, _) => self.keep(byte, State::Word),
+            (MysqlLexerState::Version, b'0'..=b'9') => MysqlLexerState::Version,
+            (MysqlLexerState::Between | MysqlLexerState::Version, _) => return self.begin(byte, false),
+            (MysqlLexerState::Word, _) => self.keep(byte, MysqlLexerState::Word),
             // `@@` begins a variable of the server.
-            (State::After(b'@'), b'@') => {
-                self.state = State::Between;
-                return Some(Lexeme::Sign(byte));
+            (MysqlLexerState::After(b'@'), b'@') => {
+                self.state = MysqlLexerState::Between;
+                return Some(MysqlLexeme::Sign(byte));
             }
-            (State::After(b'@'), _) => return self.begin(byte, true),
+            (MysqlLexerState::After(b'@'), _) => return self.begin(byte, true),
 
-            (State::After(b'-'), _) | (State::Dashes, b'-') => State::Dashes,
-            (State::Dashes | State::LineComment, b'\n') => State::Between,
-            (State::Dashes | State::LineComment, _) => State::LineComment,
-            (State::After(b'/'), _) | (State::Opened, b'M') => State::Opened,
-            (State::After(_), _) => {
+            (MysqlLexerState::After(b'-'), _) | (MysqlLexerState::Dashes, b'-') => MysqlLexerState::Dashes,
+            (MysqlLexerState::Dashes | MysqlLexerState::LineComment, b'\n') => MysqlLexerState::Between,
+            (MysqlLexerState::Dashes | MysqlLexerState::LineComment, _) => MysqlLexerState::LineComment,
+            (MysqlLexerState::After(b'/'), _) | (MysqlLexerState::Opened, b'M') => MysqlLexerState::Opened,
+            (MysqlLexerState::After(_), _) => {
                 self.is_conditional = false;
-                State::Between
+                MysqlLexerState::Between
             }
-            (State::Opened, b'!') => {
+            (MysqlLexerState::Opened, b'!') => {
                 self.is_conditional = true;
-                State::Version
+                MysqlLexerState::Version
             }
-            (State::Comment { last: b'*' }, b'/') => State::Between,
-            (State::Opened | State::Comment { .. }, _) => State::Comment { last: byte },
+            (MysqlLexerState::Comment { last: b'*' }, b'/') => MysqlLexerState::Between,
+            (MysqlLexerState::Opened | MysqlLexerState::Comment { .. }, _) => {
+                MysqlLexerState::Comment { last: byte }
+            }
 
-            (State::Quoted(quote), _) if byte == quote => State::Quote(quote),
-            (State::Quoted(quote), b'\\') if self.has_escapes(quote) => State::Backslash(quote),
-            (State::Backslash(quote), _) if !matches!(byte, b'\'' | b'"' | b'\\') => {
+            (MysqlLexerState::Quoted(quote), _) if byte == quote => MysqlLexerState::Quote(quote),
+            (MysqlLexerState::Quoted(quote), b'\\') if self.has_escapes(quote) => {
+                MysqlLexerState::Backslash(quote)
+            }
+            (MysqlLexerState::Backslash(quote), _) if !matches!(byte, b'\'' | b'"' | b'\\') => {
                 self.is_inexact = true;
                 let is_space = matches!(byte, b'n' | b'r' | b't');
-                self.keep(if is_space { b'\n' } else { byte }, State::Quoted(quote))
+                self.keep(
+                    if is_space { b'\n' } else { byte },
+                    MysqlLexerState::Quoted(quote),
+                )
             }
-            (State::Quoted(quote) | State::Quote(quote) | State::Backslash(quote), _) => {
-                self.keep(byte, State::Quoted(quote))
-            }
+            (
+                MysqlLexerState::Quoted(quote)
+                | MysqlLexerState::Quote(quote)
+                | MysqlLexerState::Backslash(quote),
+                _,
+            ) => self.keep(byte, MysqlLexerState::Quoted(quote)),
         };
         None
     }
 
     #[inline]
-    fn begin(&mut self, byte: u8, is_variable: bool) -> Option<Lexeme> {
+    fn begin(&mut self, byte: u8, is_variable: bool) -> Option<MysqlLexeme> {
         self.text.clear();
-        (self.state, self.is_variable, self.is_inexact) = (State::Between, is_variable, false);
+        (self.state, self.is_variable, self.is_inexact) = (MysqlLexerState::Between, is_variable, false);
         self.state = match byte {
-            _ if is_space(byte) => State::Between,
-            b'\'' | b'"' | b'`' => State::Quoted(byte),
-            _ if is_in_word(byte) || is_variable => self.keep(byte, State::Word),
-            b'#' => State::LineComment,
-            b'-' | b'/' | b'@' => State::After(byte),
-            b'*' if self.is_conditional => State::After(byte),
-            _ => return Some(Lexeme::Sign(byte)),
+            _ if is_space(byte) => MysqlLexerState::Between,
+            b'\'' | b'"' | b'`' => MysqlLexerState::Quoted(byte),
+            _ if is_in_word(byte) || is_variable => self.keep(byte, MysqlLexerState::Word),
+            b'#' => MysqlLexerState::LineComment,
+            b'-' | b'/' | b'@' => MysqlLexerState::After(byte),
+            b'*' if self.is_conditional => MysqlLexerState::After(byte),
+            _ => return Some(MysqlLexeme::Sign(byte)),
         };
         None
     }
@@ -173,7 +189,7 @@ impl Lexer {
         self.syntax.has_escapes && (quote == b'\'' || quote == b'"' && !self.has_ansi_quotes)
     }
 
-    fn keep(&mut self, byte: u8, state: State) -> State {
+    fn keep(&mut self, byte: u8, state: MysqlLexerState) -> MysqlLexerState {
         self.text.push(byte);
         state
     }

@@ -5,27 +5,29 @@ mod commands;
 mod conversation;
 mod handshake;
 mod lexer;
-mod question;
+mod report_query;
 mod scanner;
 mod statements;
 mod steps;
 
-pub(crate) use self::batch::Batches;
+pub(crate) use self::batch::MysqlBatches;
 pub(crate) use self::commands::{COM_STMT_BULK_EXECUTE, COM_STMT_RESET, MysqlCommands};
 pub use self::conversation::MysqlConversation;
 pub(crate) use self::conversation::{
-    Awaited, COM_QUIT, COM_STMT_EXECUTE, COM_STMT_PREPARE, COM_STMT_SEND_LONG_DATA,
+    COM_QUIT, COM_STMT_EXECUTE, COM_STMT_PREPARE, COM_STMT_SEND_LONG_DATA, ResponseShape,
 };
 pub(crate) use self::handshake::{
-    ASKS_FOR_KEY, ASKS_FOR_PASSWORD, LoginTerms, MORE_DATA, SWITCH, switched_nonce,
+    ASKS_FOR_KEY, ASKS_FOR_PASSWORD, MORE_DATA, SWITCH, SessionCapabilities, switched_nonce,
 };
-pub use self::handshake::{Greeting, LoginPacket};
-pub(crate) use self::question::{QUESTION_START, rest_of_question};
+pub use self::handshake::{LoginPacket, MysqlGreeting};
+pub(crate) use self::report_query::{REPORT_QUERY_START, rest_of_report_query};
 pub(crate) use self::statements::COM_RESET_CONNECTION;
-pub use self::statements::{MysqlStatements, Reading};
+pub use self::statements::{MysqlScanResult, MysqlStatements};
 pub(crate) use self::steps::listed;
-pub(super) use self::steps::{REACH_FURTHER, lexer};
-use super::Malformed;
+pub(super) use self::steps::{NON_SESSION_TARGETS, lexer};
+use super::MalformedError;
+#[doc(hidden)]
+pub use crate::released::names::wire::mysql::*;
 
 /// The length of a packet and its sequence number take so many bytes.
 pub const HEADER: usize = 4;
@@ -81,19 +83,19 @@ pub(crate) fn long_error(sequence: u8, text: &str) -> Vec<u8> {
 
 /// The first value in a row of a text result. `None` if it is null.
 pub(crate) fn first_column(row: &[u8]) -> Option<&[u8]> {
-    Payload(row).counted().ok()
+    PayloadReader(row).counted().ok()
 }
 
 /// The part of a payload that was not read yet.
-struct Payload<'a>(&'a [u8]);
+struct PayloadReader<'a>(&'a [u8]);
 
-impl<'a> Payload<'a> {
-    fn take(&mut self, len: usize) -> Result<&'a [u8], Malformed> {
+impl<'a> PayloadReader<'a> {
+    fn take(&mut self, len: usize) -> Result<&'a [u8], MalformedError> {
         self.0.split_off(..len).ok_or(SHORT)
     }
 
     /// A number of `len` bytes.
-    fn number(&mut self, len: usize) -> Result<u64, Malformed> {
+    fn number(&mut self, len: usize) -> Result<u64, MalformedError> {
         Ok(self
             .take(len)?
             .iter()
@@ -101,27 +103,27 @@ impl<'a> Payload<'a> {
     }
 
     /// A number whose first byte says how long it is.
-    fn varint(&mut self) -> Result<u64, Malformed> {
+    fn varint(&mut self) -> Result<u64, MalformedError> {
         match self.number(1)? {
             0xFC => self.number(2),
             0xFD => self.number(3),
             0xFE => self.number(8),
-            0xFB | 0xFF => Err(Malformed("a packet has a malformed number")),
+            0xFB | 0xFF => Err(MalformedError("a packet has a malformed number")),
             small => Ok(small),
         }
     }
 
     /// A text that has its length before it.
-    fn counted(&mut self) -> Result<&'a [u8], Malformed> {
+    fn counted(&mut self) -> Result<&'a [u8], MalformedError> {
         let len = self.varint()?;
         self.take(usize::try_from(len).map_err(|_| SHORT)?)
     }
 
     /// A text that ends with a zero byte.
-    fn terminated(&mut self) -> Result<&'a [u8], Malformed> {
+    fn terminated(&mut self) -> Result<&'a [u8], MalformedError> {
         let len = memchr::memchr(0, self.0).ok_or(SHORT)?;
         Ok(&self.take(len + 1)?[..len])
     }
 }
 
-const SHORT: Malformed = Malformed("a packet is too short for its fields");
+const SHORT: MalformedError = MalformedError("a packet is too short for its fields");

@@ -1,39 +1,39 @@
 //! Finds the statements in a text of MySQL's SQL that set a user variable with one of the gate's names.
 
-use super::lexer::{Lexeme, Lexer};
-use crate::wire::sql::{Encoding, Names, Syntax, contains};
+use super::lexer::{MysqlLexeme, MysqlLexer};
+use crate::wire::sql::{ClientEncoding, ReservedNames, StringSyntax, contains};
 
 /// The state between two pieces of one text.
 #[derive(Clone, Debug, Default)]
-pub struct Scanner {
-    lexer: Lexer,
-    statement: Statement,
+pub struct MysqlScanner {
+    lexer: MysqlLexer,
+    statement: MysqlScanState,
     /// The text is a string in another statement.
     is_nested: bool,
 }
 
 /// What is known of the present statement.
 #[derive(Clone, Debug, Default)]
-struct Statement {
-    verb: Option<Verb>,
+struct MysqlScanState {
+    verb: Option<MysqlVerb>,
     /// The number of open parentheses.
     depth: usize,
     /// The list in which a comma begins another target.
-    list: Place,
-    place: Place,
+    list: VariableRole,
+    role: VariableRole,
     /// The lexemes before this one are a variable of the gate's, and maybe a colon. The flag says that `=`
     /// would assign to it.
     variable: Option<(Vec<u8>, bool)>,
     /// The next word may name the client's character set.
     is_before_charset: bool,
     /// The syntax after this statement, if it changes.
-    syntax: Option<Syntax>,
+    syntax: Option<StringSyntax>,
     /// If it sets `sql_mode`: whether the new one has `ANSI_QUOTES`.
     ansi_quotes: Option<bool>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Verb {
+enum MysqlVerb {
     Set,
     /// `PREPARE` or `EXECUTE IMMEDIATE`: its strings are SQL.
     Dynamic,
@@ -44,7 +44,7 @@ enum Verb {
 
 /// What a variable in this place would be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum Place {
+enum VariableRole {
     #[default]
     Operand,
     /// The left side in a list after `SET` or `GET DIAGNOSTICS`.
@@ -53,9 +53,9 @@ enum Place {
     Into,
 }
 
-impl Scanner {
+impl MysqlScanner {
     /// The syntax of the session. Statements change it.
-    pub fn syntax(&mut self) -> &mut Syntax {
+    pub fn syntax(&mut self) -> &mut StringSyntax {
         &mut self.lexer.syntax
     }
 
@@ -67,11 +67,11 @@ impl Scanner {
     /// Begins another text.
     pub fn restart(&mut self) {
         self.lexer.restart();
-        self.statement = Statement::default();
+        self.statement = MysqlScanState::default();
     }
 
     /// Reads the next piece of the text, up to the first of the gate's names that it sets.
-    pub fn read(&mut self, mut piece: &[u8], names: &Names) -> Option<Vec<u8>> {
+    pub fn read(&mut self, mut piece: &[u8], names: &ReservedNames) -> Option<Vec<u8>> {
         while let Some(lexeme) = self.lexer.next(&mut piece) {
             if let Some(name) = self.take(lexeme, names) {
                 return Some(name);
@@ -81,45 +81,48 @@ impl Scanner {
     }
 
     /// The text has ended.
-    pub fn finish(&mut self, names: &Names) -> Option<Vec<u8>> {
+    pub fn finish(&mut self, names: &ReservedNames) -> Option<Vec<u8>> {
         self.read(b"\n;", names)
     }
 
     #[inline]
-    fn take(&mut self, lexeme: Lexeme, names: &Names) -> Option<Vec<u8>> {
+    fn take(&mut self, lexeme: MysqlLexeme, names: &ReservedNames) -> Option<Vec<u8>> {
         let (statement, text) = (&mut self.statement, self.lexer.text.bytes());
-        let place = std::mem::take(&mut statement.place);
+        let role = std::mem::take(&mut statement.role);
         match (lexeme, statement.variable.take()) {
-            (Lexeme::Sign(b'='), Some((name, true))) => return Some(name),
-            (Lexeme::Sign(b':'), Some((name, _))) => statement.variable = Some((name, true)),
-            (Lexeme::Variable, _) if names.has(text) && place == Place::Into => return Some(text.to_vec()),
-            (Lexeme::Variable, _) if names.has(text) => {
-                statement.variable = Some((text.to_vec(), place == Place::Set));
+            (MysqlLexeme::Sign(b'='), Some((name, true))) => return Some(name),
+            (MysqlLexeme::Sign(b':'), Some((name, _))) => statement.variable = Some((name, true)),
+            (MysqlLexeme::Variable, _) if names.has(text) && role == VariableRole::Into => {
+                return Some(text.to_vec());
             }
-            (Lexeme::Quoted, _) if statement.verb == Some(Verb::Dynamic) && !self.is_nested => {
+            (MysqlLexeme::Variable, _) if names.has(text) => {
+                statement.variable = Some((text.to_vec(), role == VariableRole::Set));
+            }
+            (MysqlLexeme::Quoted, _) if statement.verb == Some(MysqlVerb::Dynamic) && !self.is_nested => {
                 return self.read_string(names);
             }
-            (Lexeme::Sign(b'('), _) => statement.depth += 1,
-            (Lexeme::Sign(b')'), _) => statement.depth = statement.depth.saturating_sub(1),
-            (Lexeme::Sign(b','), _) if statement.depth == 0 => statement.place = statement.list,
-            (Lexeme::Sign(b';'), _) => {
+            (MysqlLexeme::Sign(b'('), _) => statement.depth += 1,
+            (MysqlLexeme::Sign(b')'), _) => statement.depth = statement.depth.saturating_sub(1),
+            (MysqlLexeme::Sign(b','), _) if statement.depth == 0 => statement.role = statement.list,
+            (MysqlLexeme::Sign(b';'), _) => {
                 self.lexer.has_ansi_quotes = statement.ansi_quotes.unwrap_or(self.lexer.has_ansi_quotes);
                 self.lexer.syntax = std::mem::take(statement).syntax.unwrap_or(self.lexer.syntax);
             }
-            (Lexeme::Word, _) => statement.take_word(&self.lexer),
+            (MysqlLexeme::Word, _) => statement.take_word(&self.lexer),
             _ => {}
         }
-        if statement.verb == Some(Verb::Set) && matches!(lexeme, Lexeme::Word | Lexeme::Quoted) {
+        if statement.verb == Some(MysqlVerb::Set) && matches!(lexeme, MysqlLexeme::Word | MysqlLexeme::Quoted)
+        {
             statement.follow_syntax(&self.lexer);
         }
         None
     }
 
     /// Reads the last string as SQL.
-    fn read_string(&self, names: &Names) -> Option<Vec<u8>> {
-        let mut nested = Scanner {
+    fn read_string(&self, names: &ReservedNames) -> Option<Vec<u8>> {
+        let mut nested = MysqlScanner {
             is_nested: true,
-            ..Scanner::default()
+            ..MysqlScanner::default()
         };
         *nested.syntax() = self.lexer.syntax;
         nested
@@ -128,34 +131,34 @@ impl Scanner {
     }
 }
 
-impl Statement {
+impl MysqlScanState {
     #[inline]
-    fn take_word(&mut self, lexer: &Lexer) {
+    fn take_word(&mut self, lexer: &MysqlLexer) {
         let is = |keyword| lexer.text.is(keyword);
         self.verb = Some(match self.verb {
-            None if is("set") => Verb::Set,
-            None if is("prepare") => Verb::Dynamic,
-            None if is("execute") => Verb::Execute,
-            Some(Verb::Execute) if is("immediate") => Verb::Dynamic,
-            Some(Verb::Dynamic) if is("using") => Verb::Other,
-            None | Some(Verb::Execute) => Verb::Other,
+            None if is("set") => MysqlVerb::Set,
+            None if is("prepare") => MysqlVerb::Dynamic,
+            None if is("execute") => MysqlVerb::Execute,
+            Some(MysqlVerb::Execute) if is("immediate") => MysqlVerb::Dynamic,
+            Some(MysqlVerb::Dynamic) if is("using") => MysqlVerb::Other,
+            None | Some(MysqlVerb::Execute) => MysqlVerb::Other,
             Some(verb) => verb,
         });
         if is("into") {
-            (self.list, self.place) = (Place::Into, Place::Into);
+            (self.list, self.role) = (VariableRole::Into, VariableRole::Into);
         } else if self.depth == 0 && (is("set") || is("diagnostics")) {
-            (self.list, self.place) = (Place::Set, Place::Set);
-        } else if self.list == Place::Into || is("by") {
-            self.list = Place::Operand;
+            (self.list, self.role) = (VariableRole::Set, VariableRole::Set);
+        } else if self.list == VariableRole::Into || is("by") {
+            self.list = VariableRole::Operand;
         }
     }
 
     /// The server doesn't announce the character set. It announces `sql_mode`, but too late for the next
     /// statements of the same text.
-    fn follow_syntax(&mut self, lexer: &Lexer) {
+    fn follow_syntax(&mut self, lexer: &MysqlLexer) {
         let (text, mut syntax) = (&lexer.text, self.syntax.unwrap_or(lexer.syntax));
         if self.is_before_charset && !text.is("set") {
-            (syntax.encoding, self.is_before_charset) = (Encoding::named(text.bytes()), false);
+            (syntax.encoding, self.is_before_charset) = (ClientEncoding::named(text.bytes()), false);
         } else if self.depth == 0 && BEFORE_CHARSET.into_iter().any(|word| text.is(word)) {
             self.is_before_charset = true;
         } else if text.is("sql_mode") {

@@ -5,19 +5,19 @@
 use memchr::memchr;
 
 use super::conversation::{COM_STMT_EXECUTE, COM_STMT_PREPARE};
-use super::lexer::Lexer;
-use super::scanner::Scanner;
-use super::{COM_QUERY, HEADER, LoginPacket, MysqlConversation, PAYLOAD_MAX, Payload, SHORT, header};
-use crate::wire::Malformed;
-use crate::wire::conversation::{Activity, Conversation};
-use crate::wire::sql::{Encoding, Names, contains};
+use super::lexer::MysqlLexer;
+use super::scanner::MysqlScanner;
+use super::{COM_QUERY, HEADER, LoginPacket, MysqlConversation, PAYLOAD_MAX, PayloadReader, SHORT, header};
+use crate::wire::MalformedError;
+use crate::wire::conversation::{ServerActivity, SqlConversation};
+use crate::wire::sql::{ClientEncoding, ReservedNames, contains};
 
 /// What the commands of one session have to do with the gate's names.
 #[derive(Clone, Debug, Default)]
 pub struct MysqlStatements {
     has_attributes: bool,
-    encoding_of_login: Encoding,
-    scanner: Scanner,
+    encoding_of_login: ClientEncoding,
+    scanner: MysqlScanner,
     /// Of a text that is being read: the bytes of its present packet that are still to come, and whether another
     /// packet follows.
     rest: Option<(usize, bool)>,
@@ -26,7 +26,7 @@ pub struct MysqlStatements {
 /// What a piece of a command does.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
-pub enum Reading {
+pub enum MysqlScanResult {
     /// It sets none of the gate's names.
     Nothing,
     /// It sets the user variable with this name.
@@ -48,7 +48,7 @@ impl MysqlStatements {
         statements
     }
 
-    /// Reads the piece that [`Conversation::peek`] has found, before the conversation notes it. `None` if more
+    /// Reads the piece that [`SqlConversation::peek`] has found, before the conversation notes it. `None` if more
     /// of the command has to come first. After a finding, the rest of the command is not read.
     ///
     /// # Errors
@@ -57,9 +57,9 @@ impl MysqlStatements {
         &mut self,
         piece: &[u8],
         conversation: &MysqlConversation,
-        names: &Names,
-    ) -> Result<Option<Reading>, Malformed> {
-        if conversation.is_sending() || conversation.activity() != Activity::Idle {
+        names: &ReservedNames,
+    ) -> Result<Option<MysqlScanResult>, MalformedError> {
+        if conversation.is_sending() || conversation.activity() != ServerActivity::Idle {
             return Ok(Some(self.read_rest(piece, names)));
         }
         self.read_start(piece, conversation, names)
@@ -71,17 +71,19 @@ impl MysqlStatements {
         &mut self,
         piece: &[u8],
         conversation: &MysqlConversation,
-        names: &Names,
-    ) -> Result<Option<Reading>, Malformed> {
+        names: &ReservedNames,
+    ) -> Result<Option<MysqlScanResult>, MalformedError> {
         let (len, _) = header(piece).expect("peek has read this header");
-        let (mut rest, left) = (Payload(&piece[HEADER..]), HEADER + len - piece.len());
+        let (mut rest, left) = (PayloadReader(&piece[HEADER..]), HEADER + len - piece.len());
         let command = rest.take(1)?[0];
         self.rest = None;
         match self.attributes(command, &mut rest, names) {
             Ok(None) => {}
-            Ok(Some(name)) => return Ok(Some(Reading::Attribute(name.to_vec()))),
+            Ok(Some(name)) => return Ok(Some(MysqlScanResult::Attribute(name.to_vec()))),
             Err(SHORT) if left > 0 && piece.len() < ATTRIBUTES_MAX => return Ok(None),
-            Err(SHORT) if left > 0 => return Err(Malformed("the query attributes are longer than 1 MiB")),
+            Err(SHORT) if left > 0 => {
+                return Err(MalformedError("the query attributes are longer than 1 MiB"));
+            }
             Err(malformed) => return Err(malformed),
         }
         if command == COM_RESET_CONNECTION {
@@ -90,7 +92,7 @@ impl MysqlStatements {
         }
         let is_whole = left == 0 && len < PAYLOAD_MAX;
         if !matches!(command, COM_QUERY | COM_STMT_PREPARE) || is_whole && !may_matter(rest.0) {
-            return Ok(Some(Reading::Nothing));
+            return Ok(Some(MysqlScanResult::Nothing));
         }
         self.scanner.restart();
         self.scanner.syntax().has_escapes = conversation.has_escapes();
@@ -99,8 +101,8 @@ impl MysqlStatements {
     }
 
     /// A lexer that reads the next command as the server will.
-    pub(super) fn lexer(&mut self, conversation: &MysqlConversation) -> Lexer {
-        let mut lexer = Lexer::default();
+    pub(super) fn lexer(&mut self, conversation: &MysqlConversation) -> MysqlLexer {
+        let mut lexer = MysqlLexer::default();
         lexer.syntax.encoding = self.scanner.syntax().encoding;
         lexer.syntax.has_escapes = conversation.has_escapes();
         lexer.has_ansi_quotes = *self.scanner.has_ansi_quotes() || conversation.has_ansi_quotes();
@@ -108,39 +110,43 @@ impl MysqlStatements {
     }
 
     /// The SQL in the whole payload of a command that has none of the gate's names among its attributes.
-    pub(crate) fn text<'a>(&self, payload: &'a [u8], names: &Names) -> Result<&'a [u8], Malformed> {
-        let mut rest = Payload(&payload[1..]);
+    pub(crate) fn text<'a>(
+        &self,
+        payload: &'a [u8],
+        names: &ReservedNames,
+    ) -> Result<&'a [u8], MalformedError> {
+        let mut rest = PayloadReader(&payload[1..]);
         self.attributes(payload[0], &mut rest, names)?;
         Ok(rest.0)
     }
 
     /// The first of the gate's names that a whole text sets.
-    pub(super) fn find(&mut self, sql: &[u8], names: &Names) -> Option<Vec<u8>> {
+    pub(super) fn find(&mut self, sql: &[u8], names: &ReservedNames) -> Option<Vec<u8>> {
         self.scanner.restart();
         self.scanner
             .read(sql, names)
             .or_else(|| self.scanner.finish(names))
     }
 
-    fn read_rest(&mut self, piece: &[u8], names: &Names) -> Reading {
+    fn read_rest(&mut self, piece: &[u8], names: &ReservedNames) -> MysqlScanResult {
         match (self.rest.take(), header(piece)) {
             (Some((0, _)), Some((len, _))) => {
                 let left = HEADER + len - piece.len();
                 self.read_text(&piece[HEADER..], (left, len == PAYLOAD_MAX), names)
             }
             (Some((left, continues)), _) => self.read_text(piece, (left - piece.len(), continues), names),
-            (None, _) => Reading::Nothing,
+            (None, _) => MysqlScanResult::Nothing,
         }
     }
 
-    fn read_text(&mut self, text: &[u8], rest: (usize, bool), names: &Names) -> Reading {
+    fn read_text(&mut self, text: &[u8], rest: (usize, bool), names: &ReservedNames) -> MysqlScanResult {
         let mut found = self.scanner.read(text, names);
         match rest {
             _ if found.is_some() => {}
             (0, false) => found = self.scanner.finish(names),
             _ => self.rest = Some(rest),
         }
-        found.map_or(Reading::Nothing, Reading::Variable)
+        found.map_or(MysqlScanResult::Nothing, MysqlScanResult::Variable)
     }
 
     /// Reads the query attributes, up to the first one with a name of the gate's. Otherwise `rest` is then at
@@ -148,9 +154,9 @@ impl MysqlStatements {
     fn attributes<'a>(
         &self,
         command: u8,
-        rest: &mut Payload<'a>,
-        names: &Names,
-    ) -> Result<Option<&'a [u8]>, Malformed> {
+        rest: &mut PayloadReader<'a>,
+        names: &ReservedNames,
+    ) -> Result<Option<&'a [u8]>, MalformedError> {
         let count = match command {
             _ if !self.has_attributes => 0,
             COM_QUERY => (rest.varint()?, rest.varint()?).0,
@@ -166,7 +172,7 @@ impl MysqlStatements {
         if rest.number(1)? == 0 {
             return Ok(None);
         }
-        let mut types = Payload(rest.0);
+        let mut types = PayloadReader(rest.0);
         for _ in 0..count {
             let (_type, name) = (rest.take(2)?, rest.counted()?);
             if names.has(name) {
@@ -190,7 +196,7 @@ fn may_matter(sql: &[u8]) -> bool {
 }
 
 /// Takes a value of this type, in the binary form.
-pub(super) fn take_value<'a>(rest: &mut Payload<'a>, kind: u8) -> Result<&'a [u8], Malformed> {
+pub(super) fn take_value<'a>(rest: &mut PayloadReader<'a>, kind: u8) -> Result<&'a [u8], MalformedError> {
     match kind {
         6 => rest.take(0),
         1 => rest.take(1),

@@ -5,30 +5,35 @@ use std::sync::LazyLock;
 
 use memchr::memmem;
 
-use super::lexer::{Lexeme, Lexer};
+use super::lexer::{MysqlLexeme, MysqlLexer};
 use crate::wire::outline::outline;
-use crate::wire::sql::{Names, Syntax, contains};
+use crate::wire::sql::{ReservedNames, StringSyntax, contains};
 use crate::wire::steps::{
-    Item, Kind, Listed, Operand, Set, Step, blank_markers, each_statement, eat, eat_alias,
+    HarmlessStatements, LexemeKind, SetOperation, SqlLexeme, SqlOperand, SqlStep, blank_markers,
+    each_statement, eat, eat_alias,
 };
 
-/// The steps of a text, and the text from its first [`Step::Work`] on. `more` are further harmless statements.
-pub(super) fn recognise<'a>(sql: &'a [u8], lexer: Lexer, more: &Listed) -> (Vec<Step>, Option<&'a [u8]>) {
+/// The steps of a text, and the text from its first [`SqlStep::Work`] on. `more` are further harmless statements.
+pub(super) fn recognise<'a>(
+    sql: &'a [u8],
+    lexer: MysqlLexer,
+    more: &HarmlessStatements,
+) -> (Vec<SqlStep>, Option<&'a [u8]>) {
     let mut steps = Vec::new();
     let work = each_statement(sql, items(lexer), |items, bytes| {
         // Only the server knows whether it runs such a comment. And a setting can change where the next string ends.
         let is_unsure = has_conditional_comment(bytes)
-            || steps.contains(&Step::Setting) && (bytes.contains(&b'\\') || !bytes.is_ascii());
+            || steps.contains(&SqlStep::Setting) && (bytes.contains(&b'\\') || !bytes.is_ascii());
         let found = statement(items, more).filter(|_| !is_unsure);
         found.map(|found| steps.extend(found)).is_some()
     });
-    steps.extend(work.map(|_| Step::Work));
+    steps.extend(work.map(|_| SqlStep::Work));
     (steps, work)
 }
 
 /// Whether a text is one statement that reads or writes rows. Such a statement can neither commit nor ask for a file,
 /// and neither can its triggers and functions.
-pub(super) fn is_plain_work(sql: &[u8], lexer: Lexer) -> bool {
+pub(super) fn is_plain_work(sql: &[u8], lexer: MysqlLexer) -> bool {
     let (mut next, mut rest, mut end) = (items(lexer), sql, &b"\n;"[..]);
     let mut all = std::iter::from_fn(|| next(&mut rest).or_else(|| next(&mut end)));
     let verb = match all.find(|item| !item.is("(")) {
@@ -37,10 +42,10 @@ pub(super) fn is_plain_work(sql: &[u8], lexer: Lexer) -> bool {
                 .by_ref()
                 .take_while(|item| !item.is("for"))
                 .take(LIMIT_ITEMS_MAX);
-            let start: Vec<Item> = [set]
+            let start: Vec<SqlLexeme> = [set]
                 .into_iter()
                 .chain(limits)
-                .chain([Item::new(Kind::Word, b"for")])
+                .chain([SqlLexeme::new(LexemeKind::Word, b"for")])
                 .collect();
             without_limits(&start).and_then(|_| all.next())
         }
@@ -60,12 +65,18 @@ fn has_conditional_comment(sql: &[u8]) -> bool {
 }
 
 /// See [`blank_markers`]. The marker is `fencegate = ON,` in a `SET`, before one of the gate's variables.
-pub(super) fn without_markers(sql: &[u8], lexer: Lexer, (names, more): (&Names, &Listed)) -> Option<Vec<u8>> {
+pub(super) fn without_markers(
+    sql: &[u8],
+    lexer: MysqlLexer,
+    (names, more): (&ReservedNames, &HarmlessStatements),
+) -> Option<Vec<u8>> {
     contains(sql, b"fencegate").then_some(())?;
-    let marker_len = |mut items: &[Item]| {
+    let marker_len = |mut items: &[SqlLexeme]| {
         let fits =
             items.split_off_first()?.is_any(&["set", ","]) && eat(&mut items, &["fencegate", "=", "on", ","]);
-        let name = items.first().filter(|item| fits && item.kind == Kind::Variable)?;
+        let name = items
+            .first()
+            .filter(|item| fits && item.kind == LexemeKind::Variable)?;
         names.has(&name.text).then_some(4)
     };
     blank_markers(sql, items(lexer.clone()), marker_len, |plain| {
@@ -73,61 +84,63 @@ pub(super) fn without_markers(sql: &[u8], lexer: Lexer, (names, more): (&Names, 
     })
 }
 
-/// The [`outline`] of a text, from its first [`Step::Work`] on.
-pub(super) fn outline_of_work(sql: &[u8], lexer: Lexer, more: &Listed) -> String {
+/// The [`outline`] of a text, from its first [`SqlStep::Work`] on.
+pub(super) fn outline_of_work(sql: &[u8], lexer: MysqlLexer, more: &HarmlessStatements) -> String {
     outline(recognise(sql, lexer.clone(), more).1.unwrap_or(sql), items(lexer))
 }
 
-/// See [`Listed::of`].
-pub(crate) fn listed<'a>(texts: impl IntoIterator<Item = &'a str>) -> Option<Listed> {
-    Listed::of(texts, || items(Lexer::default()))
+/// See [`HarmlessStatements::of`].
+pub(crate) fn listed<'a>(texts: impl IntoIterator<Item = &'a str>) -> Option<HarmlessStatements> {
+    HarmlessStatements::of(texts, || items(MysqlLexer::default()))
 }
 
 /// For a reader that doesn't follow the session's settings.
 pub(in crate::wire) fn lexer(
-    syntax: Syntax,
+    syntax: StringSyntax,
     has_ansi_quotes: bool,
-) -> impl FnMut(&mut &[u8]) -> Option<Item> {
-    let mut lexer = Lexer::default();
+) -> impl FnMut(&mut &[u8]) -> Option<SqlLexeme> {
+    let mut lexer = MysqlLexer::default();
     lexer.syntax = syntax;
     lexer.has_ansi_quotes = has_ansi_quotes;
     items(lexer)
 }
 
-fn items(mut lexer: Lexer) -> impl FnMut(&mut &[u8]) -> Option<Item> {
+fn items(mut lexer: MysqlLexer) -> impl FnMut(&mut &[u8]) -> Option<SqlLexeme> {
     lexer.restart();
     move |bytes| {
         let kind = match lexer.next(bytes)? {
-            Lexeme::Sign(b'?') => return Some(Item::new(Kind::Parameter, b"")),
-            Lexeme::Sign(sign) => return Some(Item::new(Kind::Sign, &[sign])),
-            _ if !lexer.text.is_whole() || lexer.is_inexact => Kind::Odd,
-            Lexeme::Word if lexer.text.bytes().iter().all(u8::is_ascii_digit) => Kind::Number,
-            Lexeme::Word => Kind::Word,
-            Lexeme::Quoted => Kind::Text,
-            Lexeme::Variable => Kind::Variable,
+            MysqlLexeme::Sign(b'?') => return Some(SqlLexeme::new(LexemeKind::Parameter, b"")),
+            MysqlLexeme::Sign(sign) => return Some(SqlLexeme::new(LexemeKind::Sign, &[sign])),
+            _ if !lexer.text.is_whole() || lexer.is_inexact => LexemeKind::Odd,
+            MysqlLexeme::Word if lexer.text.bytes().iter().all(u8::is_ascii_digit) => LexemeKind::Number,
+            MysqlLexeme::Word => LexemeKind::Word,
+            MysqlLexeme::Quoted => LexemeKind::Text,
+            MysqlLexeme::Variable => LexemeKind::Variable,
         };
-        Some(Item::new(kind, lexer.text.bytes()))
+        Some(SqlLexeme::new(kind, lexer.text.bytes()))
     }
 }
 
-fn statement(items: &[Item], more: &Listed) -> Option<Vec<Step>> {
+fn statement(items: &[SqlLexeme], more: &HarmlessStatements) -> Option<Vec<SqlStep>> {
     let items = without_limits(items).unwrap_or(items);
     let (verb, mut rest) = items.split_first()?;
     let known = match &verb.text[..] {
-        _ if verb.kind != Kind::Word => None,
+        _ if verb.kind != LexemeKind::Word => None,
         // With other words, it begins a block of MariaDB.
         b"begin" => rest.iter().all(|item| item.is("work")).then(|| begin(false)),
         b"start" if eat(&mut rest, &["transaction"]) => {
             Some(begin(rest.iter().any(|item| item.is("snapshot"))))
         }
-        b"commit" => ending(Step::Commit, rest),
-        b"rollback" => ending(Step::Rollback, rest),
-        b"savepoint" | b"release" => Some(vec![Step::Setting]),
+        b"commit" => ending(SqlStep::Commit, rest),
+        b"rollback" => ending(SqlStep::Rollback, rest),
+        b"savepoint" | b"release" => Some(vec![SqlStep::Setting]),
         b"show" => is_plain(rest).then(Vec::new),
-        b"set" => variables(rest).or_else(|| sets_session(rest).then(|| vec![Step::Setting])),
+        b"set" => variables(rest).or_else(|| sets_session(rest).then(|| vec![SqlStep::Setting])),
         // A driver's timeout. `KILL CONNECTION` is work, because the gate would not learn when the statement has ended.
-        b"kill" => matches!(rest, [what, id] if what.is("query") && id.kind == Kind::Number).then(Vec::new),
-        b"select" if describes_sequences(items) => Some(vec![Step::Read]),
+        b"kill" => {
+            matches!(rest, [what, id] if what.is("query") && id.kind == LexemeKind::Number).then(Vec::new)
+        }
+        b"select" if describes_sequences(items) => Some(vec![SqlStep::Read]),
         b"select" => reads_settings(rest).then(Vec::new),
         _ => None,
     };
@@ -137,10 +150,10 @@ fn statement(items: &[Item], more: &Listed) -> Option<Vec<Step>> {
 }
 
 /// The statement behind `SET STATEMENT max_statement_time = 2 FOR`, which MariaDB's drivers send for a timeout.
-fn without_limits(mut rest: &[Item]) -> Option<&[Item]> {
-    let take_number = |rest: &mut &[Item]| {
+fn without_limits(mut rest: &[SqlLexeme]) -> Option<&[SqlLexeme]> {
+    let take_number = |rest: &mut &[SqlLexeme]| {
         rest.split_off_first()
-            .is_some_and(|item| item.kind == Kind::Number)
+            .is_some_and(|item| item.kind == LexemeKind::Number)
     };
     eat(&mut rest, &["set", "statement"]).then_some(())?;
     loop {
@@ -158,62 +171,68 @@ fn without_limits(mut rest: &[Item]) -> Option<&[Item]> {
 }
 
 /// Whether this is Hibernate's query for MariaDB's sequences, which has one part for each.
-fn describes_sequences(items: &[Item]) -> bool {
+fn describes_sequences(items: &[SqlLexeme]) -> bool {
     items.split(|item| item.is("union")).all(|mut part| {
         eat(&mut part, &["all"]);
-        matches!(part, [start @ .., name] if SEQUENCE.has(start) && matches!(name.kind, Kind::Word | Kind::Text))
+        matches!(part, [start @ .., name] if SEQUENCE.has(start) && matches!(name.kind, LexemeKind::Word | LexemeKind::Text))
     })
 }
 
-fn begin(takes_snapshot: bool) -> Vec<Step> {
-    let steps = [Step::ImplicitCommit, Step::Begin].into_iter();
-    steps.chain(takes_snapshot.then_some(Step::Read)).collect()
+fn begin(takes_snapshot: bool) -> Vec<SqlStep> {
+    let steps = [SqlStep::ImplicitCommit, SqlStep::Begin].into_iter();
+    steps.chain(takes_snapshot.then_some(SqlStep::Read)).collect()
 }
 
 /// What follows `COMMIT` or `ROLLBACK`.
-fn ending(step: Step, mut rest: &[Item]) -> Option<Vec<Step>> {
+fn ending(step: SqlStep, mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
     eat(&mut rest, &["work"]);
-    if step == Step::Rollback && eat(&mut rest, &["to"]) {
-        return Some(vec![Step::Setting]);
+    if step == SqlStep::Rollback && eat(&mut rest, &["to"]) {
+        return Some(vec![SqlStep::Setting]);
     }
     let chains = !eat(&mut rest, &["and", "no", "chain"]) && eat(&mut rest, &["and", "chain"]);
     let _has_option = eat(&mut rest, &["no", "release"]) || eat(&mut rest, &["release"]);
-    rest.is_empty()
-        .then(|| [step].into_iter().chain(chains.then_some(Step::Begin)).collect())
+    rest.is_empty().then(|| {
+        [step]
+            .into_iter()
+            .chain(chains.then_some(SqlStep::Begin))
+            .collect()
+    })
 }
 
 /// What follows `SET`, if it gives nothing but literals and parameters to user variables.
-fn variables(mut rest: &[Item]) -> Option<Vec<Step>> {
+fn variables(mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
     let (mut steps, mut parameters) = (Vec::new(), 0..);
     loop {
         let name = rest
             .split_off_first()
-            .filter(|item| item.kind == Kind::Variable)?;
+            .filter(|item| item.kind == LexemeKind::Variable)?;
         (eat(&mut rest, &["="]) || eat(&mut rest, &[":", "="])).then_some(())?;
         let (value, len) = match rest {
             [whole, dot, part, ..]
-                if whole.kind == Kind::Number && dot.is(".") && part.kind == Kind::Number =>
+                if whole.kind == LexemeKind::Number && dot.is(".") && part.kind == LexemeKind::Number =>
             {
-                (Operand::Text([&whole.text[..], b".", &part.text].concat()), 3)
+                (SqlOperand::Text([&whole.text[..], b".", &part.text].concat()), 3)
             }
             // The name of a character set.
             [word, text, ..]
-                if word.kind == Kind::Word
+                if word.kind == LexemeKind::Word
                     && (word.is("n") || word.text.starts_with(b"_"))
-                    && text.kind == Kind::Text =>
+                    && text.kind == LexemeKind::Text =>
             {
-                (Operand::Text(text.text.to_vec()), 2)
+                (SqlOperand::Text(text.text.to_vec()), 2)
             }
-            [item, ..] if matches!(item.kind, Kind::Text | Kind::Number) => {
-                (Operand::Text(item.text.to_vec()), 1)
+            [item, ..] if matches!(item.kind, LexemeKind::Text | LexemeKind::Number) => {
+                (SqlOperand::Text(item.text.to_vec()), 1)
             }
-            [item, ..] if item.kind == Kind::Parameter => (Operand::Parameter(parameters.next()?), 1),
-            [item, ..] if item.kind == Kind::Odd || item.is("null") => (Operand::Unknown, 1),
+            [item, ..] if item.kind == LexemeKind::Parameter => {
+                (SqlOperand::Parameter(parameters.next()?), 1)
+            }
+            [item, ..] if item.kind == LexemeKind::Odd || item.is("null") => (SqlOperand::Unknown, 1),
             _ => return None,
         };
         rest = &rest[len..];
-        let (name, is_local) = (Operand::Text(name.text.to_vec()), Operand::truth(true));
-        steps.push(Step::Sets(Set {
+        let (name, is_local) = (SqlOperand::Text(name.text.to_vec()), SqlOperand::truth(true));
+        steps.push(SqlStep::Sets(SetOperation {
             name,
             value,
             is_local,
@@ -225,32 +244,39 @@ fn variables(mut rest: &[Item]) -> Option<Vec<Step>> {
 }
 
 /// Whether what follows `SET` changes only the settings of the session.
-fn sets_session(rest: &[Item]) -> bool {
+fn sets_session(rest: &[SqlLexeme]) -> bool {
     let mut targets = rest.split(|item| item.is(","));
     is_plain(rest)
         && targets.all(|mut target| {
             eat(&mut target, &["@"]);
-            !target.first().is_some_and(|word| word.is_any(&REACH_FURTHER))
+            !target
+                .first()
+                .is_some_and(|word| word.is_any(&NON_SESSION_TARGETS))
         })
 }
 
 /// Whether these lexemes can run no code of the database: they have no subquery and no stored function. They have
 /// no user variable either, because that could be the gate's.
-fn is_plain(items: &[Item]) -> bool {
+fn is_plain(items: &[SqlLexeme]) -> bool {
     items
         .iter()
         .enumerate()
         .all(|(at, item)| match (item.kind, &items[..at]) {
-            (Kind::Variable | Kind::Odd, _) => false,
+            (LexemeKind::Variable | LexemeKind::Odd, _) => false,
             (_, [.., dot, _]) if item.is("(") && dot.is(".") => false,
-            (_, [.., function]) if item.is("(") => function.kind == Kind::Sign || function.is_any(&FUNCTIONS),
+            (_, [.., function]) if item.is("(") => {
+                function.kind == LexemeKind::Sign || function.is_any(&FUNCTIONS)
+            }
             _ => !item.is_any(&["select", "table", "values", "with", "for", "nextval"]),
         })
 }
 
 /// Whether what follows `SELECT` is nothing but settings of the server.
-fn reads_settings(mut rest: &[Item]) -> bool {
-    let take_word = |rest: &mut &[Item]| rest.split_off_first().is_some_and(|item| item.kind == Kind::Word);
+fn reads_settings(mut rest: &[SqlLexeme]) -> bool {
+    let take_word = |rest: &mut &[SqlLexeme]| {
+        rest.split_off_first()
+            .is_some_and(|item| item.kind == LexemeKind::Word)
+    };
     while eat(&mut rest, &["@"]) && take_word(&mut rest) && (!eat(&mut rest, &["."]) || take_word(&mut rest))
     {
         eat_alias(&mut rest);
@@ -262,7 +288,7 @@ fn reads_settings(mut rest: &[Item]) -> bool {
 }
 
 /// A `SET` with one of these words changes the server, an account or data.
-pub(in crate::wire) const REACH_FURTHER: [&str; 7] = [
+pub(in crate::wire) const NON_SESSION_TARGETS: [&str; 7] = [
     "global",
     "persist",
     "persist_only",
@@ -285,13 +311,13 @@ const FUNCTIONS: [&str; 8] = [
     "lower",
 ];
 
-static SEQUENCE: LazyLock<Listed> = LazyLock::new(|| {
+static SEQUENCE: LazyLock<HarmlessStatements> = LazyLock::new(|| {
     let start =
         "SELECT ? AS sequence_name, minimum_value, maximum_value, start_value, increment, cache_size FROM";
     listed([start]).expect("it is one statement")
 });
 
-static HARMLESS: LazyLock<Listed> = LazyLock::new(|| {
+static HARMLESS: LazyLock<HarmlessStatements> = LazyLock::new(|| {
     let lines = include_str!("harmless.sql").lines();
     listed(lines.filter(|line| !line.starts_with("--"))).expect("each line is one statement")
 });

@@ -4,7 +4,7 @@ use super::HEADER;
 use super::messages::parameters;
 use super::statements::take_name;
 
-pub(crate) enum Command<'m> {
+pub(crate) enum FrontendMessage<'m> {
     /// A text ends with a zero byte, if it is whole.
     Query(&'m [u8]),
     Parse {
@@ -71,29 +71,29 @@ impl BoundValues {
     }
 }
 
-impl Command<'_> {
+impl FrontendMessage<'_> {
     /// `start` has at least the header of a message.
-    pub(crate) fn read(start: &[u8]) -> Command<'_> {
+    pub(crate) fn read(start: &[u8]) -> FrontendMessage<'_> {
         let mut body = &start[HEADER..];
         match start[0] {
-            b'Q' => Command::Query(body),
+            b'Q' => FrontendMessage::Query(body),
             b'P' => match take_name(&mut body) {
-                Some(name) => Command::Parse { name, text: body },
-                None => Command::Other,
+                Some(name) => FrontendMessage::Parse { name, text: body },
+                None => FrontendMessage::Other,
             },
             b'B' => match take_name(&mut body).and_then(|_portal| take_name(&mut body)) {
                 Some(name) => {
                     let values = parameters(body).into_iter().map(|(_, value)| value).collect();
-                    Command::Bind { name, values, body }
+                    FrontendMessage::Bind { name, values, body }
                 }
-                None => Command::Other,
+                None => FrontendMessage::Other,
             },
-            b'F' => Command::FunctionCall,
-            b'd' => Command::CopyData(body),
-            b'c' => Command::CopyDone,
-            b'S' => Command::Sync,
-            b'X' => Command::Terminate,
-            _ => Command::Other,
+            b'F' => FrontendMessage::FunctionCall,
+            b'd' => FrontendMessage::CopyData(body),
+            b'c' => FrontendMessage::CopyDone,
+            b'S' => FrontendMessage::Sync,
+            b'X' => FrontendMessage::Terminate,
+            _ => FrontendMessage::Other,
         }
     }
 }

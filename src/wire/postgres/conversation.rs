@@ -10,14 +10,14 @@ use memchr::memmem;
 
 use super::{HEADER, fatal, header};
 use crate::base::Reason;
-use crate::wire::Malformed;
-use crate::wire::conversation::{Activity, Conversation, Upcoming, interrupts};
-use crate::wire::sql::{Encoding, Syntax};
+use crate::wire::MalformedError;
+use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation, interrupts};
+use crate::wire::sql::{ClientEncoding, StringSyntax};
 
 /// The state of one session.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PostgresConversation {
-    kind: SessionKind,
+    kind: PostgresSessionKind,
     /// The type of the client's last message, and how many of its bytes are still to be sent.
     sending: (u8, usize),
     /// How many bytes of the server's last message are still to come.
@@ -39,17 +39,17 @@ pub struct PostgresConversation {
     /// The last batch with an answer has committed or prepared a transaction. It may have begun another one since.
     has_committed: bool,
     is_interrupted: bool,
-    copy: CopyIn,
+    copy: CopyInState,
     /// The status in the last ReadyForQuery, if a transaction is open.
     transaction: Option<u8>,
     is_closing: bool,
-    syntax: Syntax,
+    syntax: StringSyntax,
     errors: u64,
     parsed: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum SessionKind {
+enum PostgresSessionKind {
     #[default]
     Usual,
     ReadOnly,
@@ -58,7 +58,7 @@ enum SessionKind {
 
 /// What the server waits for in a COPY from the client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum CopyIn {
+enum CopyInState {
     #[default]
     Nothing,
     Data,
@@ -70,7 +70,7 @@ impl PostgresConversation {
     #[must_use]
     pub fn read_only() -> Self {
         Self {
-            kind: SessionKind::ReadOnly,
+            kind: PostgresSessionKind::ReadOnly,
             ..Self::default()
         }
     }
@@ -79,7 +79,7 @@ impl PostgresConversation {
     #[must_use]
     pub fn encrypted() -> Self {
         Self {
-            kind: SessionKind::Encrypted,
+            kind: PostgresSessionKind::Encrypted,
             ..Self::default()
         }
     }
@@ -91,17 +91,17 @@ impl PostgresConversation {
     }
 
     /// Notes the body of a ParameterStatus.
-    pub(crate) fn note_status(&mut self, body: &[u8]) {
+    pub(crate) fn record_status(&mut self, body: &[u8]) {
         let mut parts = body.split(|byte| *byte == 0);
         match (parts.next(), parts.next()) {
             (Some(b"standard_conforming_strings"), Some(value)) => self.syntax.has_escapes = value == b"off",
-            (Some(b"client_encoding"), Some(name)) => self.syntax.encoding = Encoding::named(name),
+            (Some(b"client_encoding"), Some(name)) => self.syntax.encoding = ClientEncoding::named(name),
             _ => {}
         }
     }
 
     /// How the server reads strings, as far as it has announced that.
-    pub(super) fn syntax(&self) -> Syntax {
+    pub(super) fn syntax(&self) -> StringSyntax {
         self.syntax
     }
 
@@ -132,7 +132,7 @@ impl PostgresConversation {
 
     /// Whether the server waits for the data of a COPY.
     pub(crate) fn is_copying(&self) -> bool {
-        self.copy == CopyIn::Data && !self.has_failed
+        self.copy == CopyInState::Data && !self.has_failed
     }
 
     /// Whether it is not known how many ReadyForQuery will come.
@@ -144,14 +144,14 @@ impl PostgresConversation {
     pub(crate) fn must_wait(&self, kind: u8) -> bool {
         // The server has skipped a Query, and waits for this Sync.
         let is_awaited = kind == b'S' && self.may_owe_less && self.has_failed;
-        self.owed > 0 && self.copy == CopyIn::Nothing && !is_awaited
+        self.owed > 0 && self.copy == CopyInState::Nothing && !is_awaited
     }
 
     /// How many whole batches the server works on, and how many Executes behind them. `None` if a wait for them might
     /// never end, because the server waits for the client, or may have skipped some.
     #[inline]
     pub(super) fn unanswered(&self) -> Option<(u64, u32)> {
-        let is_known = !self.may_owe_less && self.copy == CopyIn::Nothing && !self.is_skipping();
+        let is_known = !self.may_owe_less && self.copy == CopyInState::Nothing && !self.is_skipping();
         is_known.then_some((self.owed, self.executing))
     }
 
@@ -164,31 +164,31 @@ impl PostgresConversation {
         }
         match (kind, self.copy) {
             (b'd' | b'H', _) => {}
-            (b'c' | b'f', CopyIn::Data) if self.is_extended => self.copy = CopyIn::Sync,
-            (b'c' | b'f', CopyIn::Data) => self.copy = CopyIn::Nothing,
+            (b'c' | b'f', CopyInState::Data) if self.is_extended => self.copy = CopyInState::Sync,
+            (b'c' | b'f', CopyInState::Data) => self.copy = CopyInState::Nothing,
             // The client has not waited for the COPY to begin.
             (b'c' | b'f', _) => self.may_owe_less |= self.owed > 0,
             (b'S', copy) => {
                 self.owed += u64::from(std::mem::take(&mut self.needs_sync));
-                if copy == CopyIn::Sync {
-                    self.copy = CopyIn::Nothing;
+                if copy == CopyInState::Sync {
+                    self.copy = CopyInState::Nothing;
                 }
             }
             (b'Q' | b'F', copy) => {
                 // After an error in the extended protocol, the server skips these too.
-                self.may_owe_less |= self.needs_sync || copy != CopyIn::Nothing;
+                self.may_owe_less |= self.needs_sync || copy != CopyInState::Nothing;
                 self.owed += 1;
                 (self.needs_sync, self.is_extended) = (false, false);
             }
             (_, copy) => {
-                self.may_owe_less |= copy != CopyIn::Nothing;
+                self.may_owe_less |= copy != CopyInState::Nothing;
                 (self.needs_sync, self.is_extended) = (true, true);
             }
         }
     }
 
     /// A message of the server begins. `body` is empty unless the message is one that has to be read.
-    fn begin_answer(&mut self, kind: u8, body: &[u8]) -> Result<(), Malformed> {
+    fn begin_response(&mut self, kind: u8, body: &[u8]) -> Result<(), MalformedError> {
         self.has_committed &= self.has_answered || matches!(kind, b'S' | b'N' | b'A' | b'Z');
         if self.owed == 0 && matches!(kind, b'C' | b'I' | b's') {
             self.executing = self.executing.saturating_sub(1);
@@ -196,22 +196,22 @@ impl PostgresConversation {
         match (kind, body) {
             (b'Z', &[status]) => {
                 self.transaction = (status != b'I').then_some(status);
-                (self.copy, self.has_failed) = (CopyIn::Nothing, false);
+                (self.copy, self.has_failed) = (CopyInState::Nothing, false);
                 self.owed = self
                     .owed
                     .saturating_sub(std::mem::take(&mut self.has_answered).into());
                 self.may_owe_less &= self.owed > 0;
             }
-            (b'Z', _) => return Err(Malformed("the server sent a malformed ReadyForQuery")),
-            (b'S', b"default_transaction_read_only\0off\0") if self.kind == SessionKind::ReadOnly => {
-                return Err(Malformed(
+            (b'Z', _) => return Err(MalformedError("the server sent a malformed ReadyForQuery")),
+            (b'S', b"default_transaction_read_only\0off\0") if self.kind == PostgresSessionKind::ReadOnly => {
+                return Err(MalformedError(
                     "a session without a token must keep default_transaction_read_only on",
                 ));
             }
             // These may come at any time.
-            (b'S', _) => self.note_status(body),
+            (b'S', _) => self.record_status(body),
             (b'N' | b'A', _) => {}
-            (b'G' | b'W', _) => (self.copy, self.has_answered) = (CopyIn::Data, true),
+            (b'G' | b'W', _) => (self.copy, self.has_answered) = (CopyInState::Data, true),
             (b'E', _) => {
                 (self.is_closing, self.has_answered) = (ends_session(body), true);
                 (self.errors, self.has_failed) = (self.errors + 1, true);
@@ -230,32 +230,32 @@ impl PostgresConversation {
     }
 }
 
-impl Conversation for PostgresConversation {
+impl SqlConversation for PostgresConversation {
     const QUIT: &'static [u8] = b"X\0\0\0\x04";
 
-    fn peek(&self, bytes: &[u8]) -> Result<Upcoming, Malformed> {
+    fn peek(&self, bytes: &[u8]) -> Result<ClientInput, MalformedError> {
         match (bytes.len(), self.sending.1) {
-            (0, _) => return Ok(Upcoming::Incomplete),
-            (len, _) if self.kind == SessionKind::Encrypted => return Ok(Upcoming::Piece(len)),
-            (len, left @ 1..) => return Ok(Upcoming::Piece(len.min(left))),
+            (0, _) => return Ok(ClientInput::Incomplete),
+            (len, _) if self.kind == PostgresSessionKind::Encrypted => return Ok(ClientInput::Piece(len)),
+            (len, left @ 1..) => return Ok(ClientInput::Piece(len.min(left))),
             _ => {}
         }
         match header(bytes)? {
-            None => Ok(Upcoming::Incomplete),
-            Some((b'X', _)) => Ok(Upcoming::Quit),
+            None => Ok(ClientInput::Incomplete),
+            Some((b'X', _)) => Ok(ClientInput::Quit),
             // With a body, these would get an error that belongs to no batch.
-            Some((b'S' | b'H', HEADER)) => Ok(Upcoming::Piece(HEADER)),
+            Some((b'S' | b'H', HEADER)) => Ok(ClientInput::Piece(HEADER)),
             Some((b'Q' | b'F' | b'P' | b'B' | b'E' | b'D' | b'C' | b'd' | b'c' | b'f', len)) => {
-                Ok(Upcoming::Piece(len.min(bytes.len())))
+                Ok(ClientInput::Piece(len.min(bytes.len())))
             }
-            Some(_) => Err(Malformed(
+            Some(_) => Err(MalformedError(
                 "the client sent a message that PostgreSQL's protocol does not have",
             )),
         }
     }
 
     fn send(&mut self, piece: &[u8]) {
-        if self.kind == SessionKind::Encrypted {
+        if self.kind == PostgresSessionKind::Encrypted {
             return;
         }
         if self.sending.1 == 0 {
@@ -268,8 +268,8 @@ impl Conversation for PostgresConversation {
     }
 
     #[inline]
-    fn receive(&mut self, bytes: &[u8]) -> Result<usize, Malformed> {
-        if self.kind == SessionKind::Encrypted {
+    fn receive(&mut self, bytes: &[u8]) -> Result<usize, MalformedError> {
+        if self.kind == PostgresSessionKind::Encrypted {
             return Ok(bytes.len());
         }
         if self.receiving == 0 {
@@ -280,7 +280,7 @@ impl Conversation for PostgresConversation {
             let Some(body) = bytes.get(HEADER..if is_read { len } else { HEADER }) else {
                 return Ok(0);
             };
-            self.begin_answer(kind, body)?;
+            self.begin_response(kind, body)?;
             self.receiving = len;
         }
         let len = self.receiving.min(bytes.len());
@@ -292,13 +292,13 @@ impl Conversation for PostgresConversation {
         !self.is_receiving() && bytes.first() == Some(&b'E')
     }
 
-    fn activity(&self) -> Activity {
+    fn activity(&self) -> ServerActivity {
         match self.owed {
-            _ if self.kind == SessionKind::Encrypted => Activity::Unfinished,
-            _ if self.is_closing => Activity::Closing,
-            0 if !self.needs_sync => Activity::Idle,
-            1.. if self.copy == CopyIn::Nothing && !self.may_owe_less => Activity::Working,
-            _ => Activity::Unfinished,
+            _ if self.kind == PostgresSessionKind::Encrypted => ServerActivity::Unfinished,
+            _ if self.is_closing => ServerActivity::Closing,
+            0 if !self.needs_sync => ServerActivity::Idle,
+            1.. if self.copy == CopyInState::Nothing && !self.may_owe_less => ServerActivity::Working,
+            _ => ServerActivity::Unfinished,
         }
     }
 
@@ -319,22 +319,22 @@ impl Conversation for PostgresConversation {
         // A procedure can't commit inside a transaction block, and can't read a COPY from the client.
         match self.activity() {
             _ if self.has_committed => false,
-            Activity::Idle => self.status() == b'E',
-            Activity::Unfinished => self.copy == CopyIn::Data && !self.may_owe_less,
-            Activity::Working | Activity::Closing => false,
+            ServerActivity::Idle => self.status() == b'E',
+            ServerActivity::Unfinished => self.copy == CopyInState::Data && !self.may_owe_less,
+            ServerActivity::Working | ServerActivity::Closing => false,
         }
     }
 
     fn is_sending(&self) -> bool {
-        self.sending.1 > 0 || self.kind == SessionKind::Encrypted
+        self.sending.1 > 0 || self.kind == PostgresSessionKind::Encrypted
     }
 
     fn is_receiving(&self) -> bool {
-        self.receiving > 0 || self.kind == SessionKind::Encrypted
+        self.receiving > 0 || self.kind == PostgresSessionKind::Encrypted
     }
 
     fn flush(&self) -> Option<&'static [u8]> {
-        (self.is_extended && self.copy == CopyIn::Nothing).then_some(b"H\0\0\0\x04")
+        (self.is_extended && self.copy == CopyInState::Nothing).then_some(b"H\0\0\0\x04")
     }
 
     fn due_flush(&self) -> Option<&'static [u8]> {

@@ -5,12 +5,12 @@ use std::borrow::Cow;
 
 use memchr::{memchr, memchr2};
 
-use crate::wire::Malformed;
-use crate::wire::sql::{Encoding, KEPT_MAX, Kept, Syntax, is_in_word, is_space};
+use crate::wire::MalformedError;
+use crate::wire::sql::{ClientEncoding, KEPT_MAX, LexemePrefix, StringSyntax, is_in_word, is_space};
 
-/// The kind of a lexeme. Its text is in [`Lexer::text`].
+/// The kind of a lexeme. Its text is in [`PostgresLexer::text`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Lexeme {
+pub enum PostgresLexeme {
     /// A keyword, or a name without quotes.
     Word,
     /// A name in double quotes.
@@ -24,20 +24,20 @@ pub enum Lexeme {
 
 /// The state between two bytes of one text.
 #[derive(Clone, Debug, Default)]
-pub struct Lexer {
+pub struct PostgresLexer {
     /// The last lexeme, without its quotes. Its escapes are not resolved.
-    pub text: Kept,
+    pub text: LexemePrefix,
     /// The escapes that the last string or name can have.
-    pub escapes: Escapes,
-    syntax: Syntax,
-    state: State,
+    pub escapes: StringEscapes,
+    syntax: StringSyntax,
+    state: PostgresLexerState,
     is_in_pair: bool,
     /// The delimiter of a string in dollar quotes.
     tag: Vec<u8>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Escapes {
+pub enum StringEscapes {
     #[default]
     None,
     /// As in `E'\n'`.
@@ -47,7 +47,7 @@ pub enum Escapes {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum State {
+enum PostgresLexerState {
     #[default]
     Between,
     Word,
@@ -78,18 +78,18 @@ enum State {
 }
 
 /// What a byte does to the present lexeme.
-enum Step {
+enum LexerTransition {
     Continues,
     /// The byte is the last one of this lexeme.
-    Ends(Lexeme),
+    Ends(PostgresLexeme),
     /// The byte has to be read again, in the new state.
-    Follows(Option<Lexeme>),
+    Follows(Option<PostgresLexeme>),
 }
 
-impl Lexer {
+impl PostgresLexer {
     /// Begins another text.
-    pub fn restart(&mut self, syntax: Syntax) {
-        (self.syntax, self.state, self.is_in_pair) = (syntax, State::Between, false);
+    pub fn restart(&mut self, syntax: StringSyntax) {
+        (self.syntax, self.state, self.is_in_pair) = (syntax, PostgresLexerState::Between, false);
     }
 
     /// Takes bytes up to the end of the next lexeme. `None` if they end before it.
@@ -97,7 +97,7 @@ impl Lexer {
     /// # Errors
     /// The end of a string can't be found with bounded memory.
     #[inline]
-    pub fn next(&mut self, bytes: &mut &[u8]) -> Result<Option<Lexeme>, Malformed> {
+    pub fn next(&mut self, bytes: &mut &[u8]) -> Result<Option<PostgresLexeme>, MalformedError> {
         loop {
             self.take_run(bytes);
             let Some((&byte, rest)) = bytes.split_first() else {
@@ -105,10 +105,10 @@ impl Lexer {
             };
             let mut is_in_pair = self.is_in_pair;
             let lexeme = match self.step(self.syntax.encoding.unmask(byte, &mut is_in_pair))? {
-                Step::Follows(None) => continue,
-                Step::Follows(lexeme) => return Ok(lexeme),
-                Step::Continues => None,
-                Step::Ends(lexeme) => Some(lexeme),
+                LexerTransition::Follows(None) => continue,
+                LexerTransition::Follows(lexeme) => return Ok(lexeme),
+                LexerTransition::Continues => None,
+                LexerTransition::Ends(lexeme) => Some(lexeme),
             };
             (*bytes, self.is_in_pair) = (rest, is_in_pair);
             if lexeme.is_some() {
@@ -121,9 +121,9 @@ impl Lexer {
     pub fn value(&self) -> Cow<'_, [u8]> {
         let text = self.text.bytes();
         match self.escapes {
-            Escapes::Backslash if text.contains(&b'\\') => resolve_backslashes(text).into(),
-            Escapes::Unicode => resolve_unicode(text, b'\\').into(),
-            Escapes::None | Escapes::Backslash => text.into(),
+            StringEscapes::Backslash if text.contains(&b'\\') => resolve_backslashes(text).into(),
+            StringEscapes::Unicode => resolve_unicode(text, b'\\').into(),
+            StringEscapes::None | StringEscapes::Backslash => text.into(),
         }
     }
 
@@ -131,10 +131,10 @@ impl Lexer {
     #[inline]
     fn take_run(&mut self, bytes: &mut &[u8]) {
         let end = match self.state {
-            _ if self.syntax.encoding != Encoding::Ascii => return,
-            State::Word => bytes.iter().position(|byte| !is_in_word(*byte)),
-            State::Quoted(quote) => memchr2(quote, b'\\', bytes),
-            State::Dollars(0) => memchr(b'$', bytes),
+            _ if self.syntax.encoding != ClientEncoding::Ascii => return,
+            PostgresLexerState::Word => bytes.iter().position(|byte| !is_in_word(*byte)),
+            PostgresLexerState::Quoted(quote) => memchr2(quote, b'\\', bytes),
+            PostgresLexerState::Dollars(0) => memchr(b'$', bytes),
             _ => return,
         };
         let (run, rest) = bytes.split_at(end.unwrap_or(bytes.len()));
@@ -143,139 +143,153 @@ impl Lexer {
     }
 
     #[inline]
-    fn step(&mut self, byte: u8) -> Result<Step, Malformed> {
+    fn step(&mut self, byte: u8) -> Result<LexerTransition, MalformedError> {
         Ok(match (self.state, byte) {
-            (State::Between, _) => self.begin(byte),
+            (PostgresLexerState::Between, _) => self.begin(byte),
 
-            (State::Word, _) if is_in_word(byte) => self.keep(byte, State::Word),
-            (State::Word, b'\'') if self.text.is("e") => self.open(byte, Escapes::Backslash),
-            (State::Word, b'\'') if self.text.is("b") || self.text.is("x") => self.open(byte, Escapes::None),
-            (State::Word, b'&') if self.text.is("u") => self.go(State::Ampersand),
-            (State::Ampersand, b'\'' | b'"') => self.open(byte, Escapes::Unicode),
-            (State::Word | State::Ampersand, _) => self.end_before(Lexeme::Word),
-            (State::Number, b'.' | b'_') => self.keep(byte, State::Number),
-            (State::Number, _) if byte.is_ascii_alphanumeric() => self.keep(byte, State::Number),
-            (State::Number, _) => self.end_before(Lexeme::Number),
-            (State::Parameter, b'0'..=b'9') => self.keep(byte, State::Parameter),
-            (State::Parameter, _) => self.end_before(Lexeme::Parameter),
-
-            (State::After(b'-'), b'-') => self.go(State::LineComment),
-            (State::After(b'/'), b'*') => self.go(State::Comment { depth: 1, last: 0 }),
-            (State::After(sign), _) => self.end_before(Lexeme::Sign(sign)),
-            (State::LineComment, b'\n' | b'\r') => self.go(State::Between),
-            (State::LineComment, _) => Step::Continues,
-            (State::Comment { depth, last }, _) => self.go(in_comment(depth, last, byte)),
-
-            (State::Quoted(quote), _) if byte == quote => self.go(State::Quote(quote)),
-            (State::Quoted(_), b'\\') if self.escapes == Escapes::Backslash => {
-                self.keep(byte, State::Backslash)
+            (PostgresLexerState::Word, _) if is_in_word(byte) => self.keep(byte, PostgresLexerState::Word),
+            (PostgresLexerState::Word, b'\'') if self.text.is("e") => {
+                self.open(byte, StringEscapes::Backslash)
             }
-            (State::Quoted(quote), _) => self.keep(byte, State::Quoted(quote)),
-            (State::Backslash, _) => self.keep(byte, State::Quoted(b'\'')),
-            (State::Quote(quote), _) if byte == quote => self.keep(byte, State::Quoted(quote)),
-            (State::Quote(b'"'), _) => self.end_before(Lexeme::Name),
-            (State::Quote(_), _) => self.in_gap(false, 0, byte),
-            (State::Gap { has_newline, dashes }, _) => self.in_gap(has_newline, dashes, byte),
+            (PostgresLexerState::Word, b'\'') if self.text.is("b") || self.text.is("x") => {
+                self.open(byte, StringEscapes::None)
+            }
+            (PostgresLexerState::Word, b'&') if self.text.is("u") => self.go(PostgresLexerState::Ampersand),
+            (PostgresLexerState::Ampersand, b'\'' | b'"') => self.open(byte, StringEscapes::Unicode),
+            (PostgresLexerState::Word | PostgresLexerState::Ampersand, _) => {
+                self.end_before(PostgresLexeme::Word)
+            }
+            (PostgresLexerState::Number, b'.' | b'_') => self.keep(byte, PostgresLexerState::Number),
+            (PostgresLexerState::Number, _) if byte.is_ascii_alphanumeric() => {
+                self.keep(byte, PostgresLexerState::Number)
+            }
+            (PostgresLexerState::Number, _) => self.end_before(PostgresLexeme::Number),
+            (PostgresLexerState::Parameter, b'0'..=b'9') => self.keep(byte, PostgresLexerState::Parameter),
+            (PostgresLexerState::Parameter, _) => self.end_before(PostgresLexeme::Parameter),
 
-            (State::Tag, _) => self.in_tag(byte)?,
-            (State::Dollars(matched), _) => self.in_dollars(matched, byte),
+            (PostgresLexerState::After(b'-'), b'-') => self.go(PostgresLexerState::LineComment),
+            (PostgresLexerState::After(b'/'), b'*') => {
+                self.go(PostgresLexerState::Comment { depth: 1, last: 0 })
+            }
+            (PostgresLexerState::After(sign), _) => self.end_before(PostgresLexeme::Sign(sign)),
+            (PostgresLexerState::LineComment, b'\n' | b'\r') => self.go(PostgresLexerState::Between),
+            (PostgresLexerState::LineComment, _) => LexerTransition::Continues,
+            (PostgresLexerState::Comment { depth, last }, _) => self.go(in_comment(depth, last, byte)),
+
+            (PostgresLexerState::Quoted(quote), _) if byte == quote => {
+                self.go(PostgresLexerState::Quote(quote))
+            }
+            (PostgresLexerState::Quoted(_), b'\\') if self.escapes == StringEscapes::Backslash => {
+                self.keep(byte, PostgresLexerState::Backslash)
+            }
+            (PostgresLexerState::Quoted(quote), _) => self.keep(byte, PostgresLexerState::Quoted(quote)),
+            (PostgresLexerState::Backslash, _) => self.keep(byte, PostgresLexerState::Quoted(b'\'')),
+            (PostgresLexerState::Quote(quote), _) if byte == quote => {
+                self.keep(byte, PostgresLexerState::Quoted(quote))
+            }
+            (PostgresLexerState::Quote(b'"'), _) => self.end_before(PostgresLexeme::Name),
+            (PostgresLexerState::Quote(_), _) => self.in_gap(false, 0, byte),
+            (PostgresLexerState::Gap { has_newline, dashes }, _) => self.in_gap(has_newline, dashes, byte),
+
+            (PostgresLexerState::Tag, _) => self.in_tag(byte)?,
+            (PostgresLexerState::Dollars(matched), _) => self.in_dollars(matched, byte),
         })
     }
 
     #[inline]
-    fn begin(&mut self, byte: u8) -> Step {
+    fn begin(&mut self, byte: u8) -> LexerTransition {
         self.text.clear();
-        self.escapes = Escapes::None;
+        self.escapes = StringEscapes::None;
         match byte {
-            _ if is_space(byte) => Step::Continues,
-            b'0'..=b'9' => self.keep(byte, State::Number),
-            b'$' => self.keep(byte, State::Tag),
-            _ if is_in_word(byte) => self.keep(byte, State::Word),
-            b'\'' if self.syntax.has_escapes => self.open(byte, Escapes::Backslash),
-            b'\'' | b'"' => self.open(byte, Escapes::None),
-            b'-' | b'/' => self.go(State::After(byte)),
-            _ => Step::Ends(Lexeme::Sign(byte)),
+            _ if is_space(byte) => LexerTransition::Continues,
+            b'0'..=b'9' => self.keep(byte, PostgresLexerState::Number),
+            b'$' => self.keep(byte, PostgresLexerState::Tag),
+            _ if is_in_word(byte) => self.keep(byte, PostgresLexerState::Word),
+            b'\'' if self.syntax.has_escapes => self.open(byte, StringEscapes::Backslash),
+            b'\'' | b'"' => self.open(byte, StringEscapes::None),
+            b'-' | b'/' => self.go(PostgresLexerState::After(byte)),
+            _ => LexerTransition::Ends(PostgresLexeme::Sign(byte)),
         }
     }
 
-    fn in_gap(&mut self, has_newline: bool, dashes: u8, byte: u8) -> Step {
-        let gap = |has_newline, dashes| State::Gap { has_newline, dashes };
+    fn in_gap(&mut self, has_newline: bool, dashes: u8, byte: u8) -> LexerTransition {
+        let gap = |has_newline, dashes| PostgresLexerState::Gap { has_newline, dashes };
         match (dashes, byte) {
             (0 | 1, b'-') => self.go(gap(has_newline, dashes + 1)),
             (1, _) => {
-                self.state = State::After(b'-');
-                Step::Follows(Some(Lexeme::String))
+                self.state = PostgresLexerState::After(b'-');
+                LexerTransition::Follows(Some(PostgresLexeme::String))
             }
             (_, b'\n' | b'\r') => self.go(gap(true, 0)),
-            (0, b'\'') if has_newline => self.go(State::Quoted(byte)),
-            (0, _) if !is_space(byte) => self.end_before(Lexeme::String),
+            (0, b'\'') if has_newline => self.go(PostgresLexerState::Quoted(byte)),
+            (0, _) if !is_space(byte) => self.end_before(PostgresLexeme::String),
             _ => self.go(gap(has_newline, dashes)),
         }
     }
 
-    fn in_tag(&mut self, byte: u8) -> Result<Step, Malformed> {
+    fn in_tag(&mut self, byte: u8) -> Result<LexerTransition, MalformedError> {
         Ok(match byte {
             b'0'..=b'9' if self.text.is("$") => {
                 self.text.clear();
-                self.keep(byte, State::Parameter)
+                self.keep(byte, PostgresLexerState::Parameter)
             }
             b'$' if self.text.bytes().len() >= KEPT_MAX => {
-                return Err(Malformed("the tag of a string in dollar quotes is too long"));
+                return Err(MalformedError("the tag of a string in dollar quotes is too long"));
             }
             b'$' => {
                 self.tag = [self.text.bytes(), b"$"].concat();
                 self.text.clear();
-                self.go(State::Dollars(0))
+                self.go(PostgresLexerState::Dollars(0))
             }
-            _ if is_in_word(byte) => self.keep(byte, State::Tag),
-            _ => self.end_before(Lexeme::Sign(b'$')),
+            _ if is_in_word(byte) => self.keep(byte, PostgresLexerState::Tag),
+            _ => self.end_before(PostgresLexeme::Sign(b'$')),
         })
     }
 
-    fn in_dollars(&mut self, matched: usize, byte: u8) -> Step {
+    fn in_dollars(&mut self, matched: usize, byte: u8) -> LexerTransition {
         self.text.push(byte);
         if byte != self.tag[matched] {
-            return self.go(State::Dollars((byte == b'$').into()));
+            return self.go(PostgresLexerState::Dollars((byte == b'$').into()));
         }
         if matched + 1 < self.tag.len() {
-            return self.go(State::Dollars(matched + 1));
+            return self.go(PostgresLexerState::Dollars(matched + 1));
         }
         self.text.drop_last(self.tag.len());
-        self.state = State::Between;
-        Step::Ends(Lexeme::String)
+        self.state = PostgresLexerState::Between;
+        LexerTransition::Ends(PostgresLexeme::String)
     }
 
-    fn open(&mut self, quote: u8, escapes: Escapes) -> Step {
+    fn open(&mut self, quote: u8, escapes: StringEscapes) -> LexerTransition {
         self.text.clear();
         self.escapes = escapes;
-        self.go(State::Quoted(quote))
+        self.go(PostgresLexerState::Quoted(quote))
     }
 
-    fn keep(&mut self, byte: u8, state: State) -> Step {
+    fn keep(&mut self, byte: u8, state: PostgresLexerState) -> LexerTransition {
         self.text.push(byte);
         self.go(state)
     }
 
-    fn go(&mut self, state: State) -> Step {
+    fn go(&mut self, state: PostgresLexerState) -> LexerTransition {
         self.state = state;
-        Step::Continues
+        LexerTransition::Continues
     }
 
-    fn end_before(&mut self, lexeme: Lexeme) -> Step {
-        self.state = State::Between;
-        Step::Follows(Some(lexeme))
+    fn end_before(&mut self, lexeme: PostgresLexeme) -> LexerTransition {
+        self.state = PostgresLexerState::Between;
+        LexerTransition::Follows(Some(lexeme))
     }
 }
 
 /// Comments can be nested.
-fn in_comment(depth: u32, last: u8, byte: u8) -> State {
+fn in_comment(depth: u32, last: u8, byte: u8) -> PostgresLexerState {
     let (depth, last) = match (last, byte) {
-        (b'*', b'/') if depth == 1 => return State::Between,
+        (b'*', b'/') if depth == 1 => return PostgresLexerState::Between,
         (b'*', b'/') => (depth - 1, 0),
         (b'/', b'*') => (depth.saturating_add(1), 0),
         _ => (depth, byte),
     };
-    State::Comment { depth, last }
+    PostgresLexerState::Comment { depth, last }
 }
 
 /// Resolves the escapes of `E'…'`.

@@ -6,37 +6,37 @@ use std::sync::Arc;
 
 use memchr::memchr;
 
-use super::scanner::{Finding, Scanner};
+use super::scanner::{PostgresScanner, ScanFinding};
 use super::statements::{SET_CONFIG, take_name};
 use super::steps::{outline_of_work, recognise, without_markers};
 use super::{HEADER, PostgresConversation, header};
-use crate::wire::Malformed;
-use crate::wire::conversation::{Activity, Conversation};
+use crate::wire::MalformedError;
+use crate::wire::conversation::{ServerActivity, SqlConversation};
 use crate::wire::outline::PreparedTexts;
-use crate::wire::sql::{Names, contains};
-use crate::wire::steps::{Listed, Message, Operand, Step, WHOLE_MAX, bind};
+use crate::wire::sql::{ReservedNames, contains};
+use crate::wire::steps::{HarmlessStatements, MessageSteps, SqlOperand, SqlStep, WHOLE_MAX, bind};
 
 /// What one session has prepared.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PostgresMessages {
     /// The statements at the server that are more than plain work.
-    prepared: HashMap<Vec<u8>, Kept>,
+    prepared: HashMap<Vec<u8>, PreparedEntry>,
     uses: u64,
     texts: PreparedTexts,
     /// Each Parse since the server was last idle. The first ones succeed, and the others fail or are skipped.
-    unconfirmed: Vec<(Vec<u8>, Option<Arc<Prepared>>)>,
+    unconfirmed: Vec<(Vec<u8>, Option<Arc<PreparedSteps>>)>,
     /// How many had succeeded before these.
     parsed: u64,
     /// The portal of the last Bind, if it does no work.
     portal: Option<Vec<u8>>,
-    scanner: Scanner,
+    scanner: PostgresScanner,
     /// The rest of a long text is still to come.
     is_scanning: bool,
 }
 
 #[derive(Clone, Debug)]
-struct Kept {
-    prepared: Arc<Prepared>,
+struct PreparedEntry {
+    prepared: Arc<PreparedSteps>,
     /// The number of its last use.
     used: u64,
     /// A statement has removed it. That can fail, so it is forgotten only when its room or its name is needed.
@@ -44,15 +44,15 @@ struct Kept {
 }
 
 #[derive(Debug)]
-struct Prepared {
-    steps: Vec<Step>,
+struct PreparedSteps {
+    steps: Vec<SqlStep>,
     /// The types of its parameters, as the Parse has them.
     types: Vec<u8>,
 }
 
 impl PostgresMessages {
-    /// Reads the piece that [`Conversation::peek`] has found. `None` if more of the message has to come first.
-    /// Until [`PostgresMessages::note_sent`], the start of a message may be read again.
+    /// Reads the piece that [`SqlConversation::peek`] has found. `None` if more of the message has to come first.
+    /// Until [`PostgresMessages::record_sent`], the start of a message may be read again.
     ///
     /// # Errors
     /// The gate can't tell what the message sets.
@@ -60,15 +60,15 @@ impl PostgresMessages {
         &mut self,
         piece: &[u8],
         conversation: &PostgresConversation,
-        (names, more): (&Names, &Listed),
-    ) -> Result<Option<Message>, Malformed> {
+        (names, more): (&ReservedNames, &HarmlessStatements),
+    ) -> Result<Option<MessageSteps>, MalformedError> {
         if conversation.is_sending() {
             let found = if self.is_scanning {
                 self.scan(piece, names)?.0
             } else {
                 None
             };
-            return Ok(Some(found.unwrap_or(Message::Nothing)));
+            return Ok(Some(found.unwrap_or(MessageSteps::Nothing)));
         }
         let (kind, len) = header(piece)?.expect("peek has read this header");
         if piece.len() < len.min(WHOLE_MAX) {
@@ -77,34 +77,34 @@ impl PostgresMessages {
         self.confirm(conversation);
         self.is_scanning = false;
         let mut body = &piece[HEADER..];
-        let work = || Message::Runs(vec![Step::Work]);
+        let work = || MessageSteps::Runs(vec![SqlStep::Work]);
         Ok(Some(match kind {
             b'Q' => match self.text(body, conversation, (names, more))? {
-                Ok((steps, _)) => Message::Runs(steps),
-                Err(unfit) => unfit,
+                Ok((steps, _)) => MessageSteps::Runs(steps),
+                Err(unsupported) => unsupported,
             },
             b'P' => self
                 .parse(body, conversation, (names, more))?
                 .unwrap_or_else(work),
             b'B' => self.bind(body, names).unwrap_or_else(work),
             b'E' if self.portal.is_some() && take_name(&mut body) == self.portal.as_deref() => {
-                Message::Nothing
+                MessageSteps::Nothing
             }
             b'F' if body.starts_with(&SET_CONFIG.to_be_bytes()) && names.is_in(body) => {
-                Message::Hides(b"a name of the gate".to_vec())
+                MessageSteps::Hides(b"a name of the gate".to_vec())
             }
             b'E' | b'F' => work(),
             // The server may analyse the statement again.
             b'D' if body.split_off_first() == Some(&b'S') => {
                 let known = take_name(&mut body).and_then(|name| self.find(name));
-                Message::Prepares(known.map_or_else(|| vec![Step::Work], |known| known.steps.clone()))
+                MessageSteps::Prepares(known.map_or_else(|| vec![SqlStep::Work], |known| known.steps.clone()))
             }
-            _ => Message::Nothing,
+            _ => MessageSteps::Nothing,
         }))
     }
 
     /// The message that begins with `piece` goes to the server. `message` is what it does.
-    pub fn note_sent(&mut self, piece: &[u8], message: &Message) {
+    pub fn record_sent(&mut self, piece: &[u8], message: &MessageSteps) {
         let (kind, mut body) = (piece[0], &piece[HEADER..]);
         let closes = kind == b'C' && body.split_off_first() == Some(&b'S');
         let Some(name) = take_name(&mut body).filter(|_| closes || matches!(kind, b'P' | b'B')) else {
@@ -116,15 +116,17 @@ impl PostgresMessages {
             self.texts.keep(name, &piece[text]);
         }
         match (kind, message) {
-            (b'P', Message::Prepares(steps)) if *steps != [Step::Work] => {
+            (b'P', MessageSteps::Prepares(steps)) if *steps != [SqlStep::Work] => {
                 let types = memchr(0, body).and_then(|end| body.get(end + 3..));
                 let types = types.unwrap_or_default().iter().take(TYPES_BYTES_MAX);
                 let (steps, types) = (steps.clone(), types.copied().collect());
                 self.unconfirmed
-                    .push((name.to_vec(), Some(Arc::new(Prepared { steps, types }))));
+                    .push((name.to_vec(), Some(Arc::new(PreparedSteps { steps, types }))));
             }
             (b'P', _) => self.unconfirmed.push((name.to_vec(), None)),
-            (b'B', Message::Runs(steps)) if !steps.contains(&Step::Work) => self.portal = Some(name.to_vec()),
+            (b'B', MessageSteps::Runs(steps)) if !steps.contains(&SqlStep::Work) => {
+                self.portal = Some(name.to_vec())
+            }
             (b'B', _) => self.portal = None,
             _ => {
                 self.prepared.remove(name);
@@ -135,7 +137,11 @@ impl PostgresMessages {
     }
 
     /// Removes the markers from the message that begins with `piece`. Its length stays.
-    pub fn remove_markers(piece: &mut [u8], conversation: &PostgresConversation, known: (&Names, &Listed)) {
+    pub fn remove_markers(
+        piece: &mut [u8],
+        conversation: &PostgresConversation,
+        known: (&ReservedNames, &HarmlessStatements),
+    ) {
         if let Some(text) = text_in(piece).filter(|text| text.end < piece.len())
             && let Some(plain) = without_markers(&piece[text.clone()], conversation.syntax(), known)
         {
@@ -148,7 +154,7 @@ impl PostgresMessages {
         &self,
         piece: &[u8],
         conversation: &PostgresConversation,
-        more: &Listed,
+        more: &HarmlessStatements,
     ) -> Option<String> {
         let mut body = piece.get(HEADER..)?;
         let sql = match piece[0] {
@@ -183,7 +189,7 @@ impl PostgresMessages {
     /// Takes the results of all Parse messages, if the server has answered them.
     pub fn confirm(&mut self, conversation: &PostgresConversation) {
         let succeeded = (conversation.parsed() - self.parsed) as usize;
-        let is_idle = conversation.activity() == Activity::Idle;
+        let is_idle = conversation.activity() == ServerActivity::Idle;
         let answered = if is_idle { usize::MAX } else { succeeded };
         let answered = self.unconfirmed.drain(..answered.min(self.unconfirmed.len()));
         for (index, (name, prepared)) in answered.enumerate() {
@@ -193,7 +199,7 @@ impl PostgresMessages {
                     let (used, is_released) = (self.uses, false);
                     self.prepared.insert(
                         name,
-                        Kept {
+                        PreparedEntry {
                             prepared,
                             used,
                             is_released,
@@ -207,12 +213,12 @@ impl PostgresMessages {
         }
         self.parsed = conversation.parsed();
         if self.prepared.len() > 2 * PREPARED_MAX {
-            let mut uses: Vec<u64> = self.prepared.values().map(|kept| kept.used).collect();
+            let mut uses: Vec<u64> = self.prepared.values().map(|entry| entry.used).collect();
             uses.sort_unstable();
             let oldest = uses[uses.len() - PREPARED_MAX];
             // A token must never pass unread.
             self.prepared
-                .retain(|_, kept| kept.used >= oldest || kept.prepared.sets() && !kept.is_released);
+                .retain(|_, entry| entry.used >= oldest || entry.prepared.sets() && !entry.is_released);
         }
     }
 
@@ -220,8 +226,8 @@ impl PostgresMessages {
         &mut self,
         mut body: &[u8],
         conversation: &PostgresConversation,
-        known: (&Names, &Listed),
-    ) -> Result<Option<Message>, Malformed> {
+        known: (&ReservedNames, &HarmlessStatements),
+    ) -> Result<Option<MessageSteps>, MalformedError> {
         if take_name(&mut body).is_none() {
             return Ok(None);
         }
@@ -229,10 +235,10 @@ impl PostgresMessages {
             return Err(TOO_MANY);
         }
         Ok(Some(match self.text(body, conversation, known)? {
-            Err(unfit) => unfit,
+            Err(unsupported) => unsupported,
             // The second step tells that its parameters have to be looked at.
-            Ok((_, true)) => Message::Prepares(vec![Step::Work, Step::Work]),
-            Ok((steps, false)) => Message::Prepares(steps),
+            Ok((_, true)) => MessageSteps::Prepares(vec![SqlStep::Work, SqlStep::Work]),
+            Ok((steps, false)) => MessageSteps::Prepares(steps),
         }))
     }
 
@@ -242,14 +248,14 @@ impl PostgresMessages {
         &mut self,
         body: &[u8],
         conversation: &PostgresConversation,
-        (names, more): (&Names, &Listed),
-    ) -> Result<Result<(Vec<Step>, bool), Message>, Malformed> {
+        (names, more): (&ReservedNames, &HarmlessStatements),
+    ) -> Result<Result<(Vec<SqlStep>, bool), MessageSteps>, MalformedError> {
         let (steps, work) = match memchr(0, body) {
             Some(end) => {
                 let (steps, work) = recognise(&body[..end], conversation.syntax(), more);
                 (steps, work.map(|work| &body[end - work.len()..]))
             }
-            None => (vec![Step::Work], Some(body)),
+            None => (vec![SqlStep::Work], Some(body)),
         };
         let has_any = |text: &[u8], words: &[&str]| words.iter().any(|word| contains(text, word.as_bytes()));
         let known = &body[..body.len() - work.map_or(0, <[u8]>::len)];
@@ -266,7 +272,11 @@ impl PostgresMessages {
         Ok(found.map_or(Ok((steps, takes_name)), Err))
     }
 
-    fn scan(&mut self, piece: &[u8], names: &Names) -> Result<(Option<Message>, bool), Malformed> {
+    fn scan(
+        &mut self,
+        piece: &[u8],
+        names: &ReservedNames,
+    ) -> Result<(Option<MessageSteps>, bool), MalformedError> {
         let (end, mut found) = (memchr(0, piece), Vec::new());
         self.scanner
             .read(&piece[..end.unwrap_or(piece.len())], names, &mut found)?;
@@ -274,50 +284,56 @@ impl PostgresMessages {
         if end.is_some() {
             self.scanner.finish(names, &mut found)?;
         }
-        let (mut unfit, mut takes_name) = (None, false);
+        let (mut unsupported, mut takes_name) = (None, false);
         for finding in found {
             match finding {
-                Finding::Assigns(assignment) => unfit = unfit.or(Some(Message::Hides(assignment.name))),
-                Finding::Executes(_, mention) => unfit = unfit.or(mention.map(Message::Hides)),
-                Finding::Prepares(name, _) if name == b"transaction" => unfit = Some(Message::Detaches),
-                Finding::TakesName(_) => takes_name = true,
-                Finding::Releases(released) => {
+                ScanFinding::Assigns(assignment) => {
+                    unsupported = unsupported.or(Some(MessageSteps::Hides(assignment.name)))
+                }
+                ScanFinding::Executes(_, mention) => {
+                    unsupported = unsupported.or(mention.map(MessageSteps::Hides))
+                }
+                ScanFinding::Prepares(name, _) if name == b"transaction" => {
+                    unsupported = Some(MessageSteps::Detaches)
+                }
+                ScanFinding::TakesName(_) => takes_name = true,
+                ScanFinding::Releases(released) => {
                     let all = self.prepared.iter_mut();
                     let named =
                         all.filter(|(name, _)| released.as_ref().is_none_or(|released| released == *name));
-                    named.for_each(|(_, kept)| kept.is_released = true);
+                    named.for_each(|(_, entry)| entry.is_released = true);
                 }
                 // The statement PREPARE can give a free name to any work.
-                Finding::Prepares(name, _) => self
+                ScanFinding::Prepares(name, _) => self
                     .prepared
-                    .retain(|other, kept| *other != name || !kept.is_released),
-                Finding::ChangesSyntax => {}
+                    .retain(|other, entry| *other != name || !entry.is_released),
+                ScanFinding::ChangesSyntax => {}
             }
         }
-        Ok((unfit, takes_name))
+        Ok((unsupported, takes_name))
     }
 
-    fn find(&mut self, name: &[u8]) -> Option<Arc<Prepared>> {
+    fn find(&mut self, name: &[u8]) -> Option<Arc<PreparedSteps>> {
         if let Some((_, latest)) = self.unconfirmed.iter().rfind(|(other, _)| other == name) {
             return latest.clone();
         }
-        let kept = self.prepared.get_mut(name)?;
+        let entry = self.prepared.get_mut(name)?;
         self.uses += 1;
-        kept.used = self.uses;
-        Some(Arc::clone(&kept.prepared))
+        entry.used = self.uses;
+        Some(Arc::clone(&entry.prepared))
     }
 
-    fn bind(&mut self, mut body: &[u8], names: &Names) -> Option<Message> {
+    fn bind(&mut self, mut body: &[u8], names: &ReservedNames) -> Option<MessageSteps> {
         let (_portal, name) = (take_name(&mut body)?, take_name(&mut body)?);
         let prepared = self.find(name)?;
         let values = parameters(body);
-        if prepared.steps == [Step::Work, Step::Work] {
+        if prepared.steps == [SqlStep::Work, SqlStep::Work] {
             let name = values
                 .iter()
                 .find_map(|(_, value)| value.filter(|value| names.has(value)));
-            return name.map(|name| Message::Hides(name.to_vec()));
+            return name.map(|name| MessageSteps::Hides(name.to_vec()));
         }
-        Some(Message::Runs(bind(&prepared.steps, |index| {
+        Some(MessageSteps::Runs(bind(&prepared.steps, |index| {
             let kind = prepared
                 .types
                 .as_chunks()
@@ -328,16 +344,16 @@ impl PostgresMessages {
             let text = values
                 .get(index)
                 .and_then(|(is_binary, value)| as_text(kind, *is_binary, (*value)?));
-            text.map_or(Operand::Unknown, Operand::Text)
+            text.map_or(SqlOperand::Unknown, SqlOperand::Text)
         })))
     }
 }
 
-impl Prepared {
+impl PreparedSteps {
     fn sets(&self) -> bool {
         self.steps
             .iter()
-            .any(|step| matches!(step, Step::Sets(_) | Step::Work))
+            .any(|step| matches!(step, SqlStep::Sets(_) | SqlStep::Work))
     }
 }
 
@@ -415,7 +431,7 @@ const VARCHAR: u32 = 1043;
 const PREPARED_MAX: usize = 1000;
 /// The answers to so many Parse messages overflow the buffer in which the server holds answers back.
 const UNCONFIRMED_MAX: usize = 10_000;
-const TOO_MANY: Malformed = Malformed(
+const TOO_MANY: MalformedError = MalformedError(
     "the session has more than 2000 prepared statements that set settings; send them without preparing",
 );
 
@@ -426,9 +442,9 @@ mod tests {
 
     fn after(bytes: &[u8]) -> PostgresMessages {
         let (mut messages, conversation) = (PostgresMessages::default(), PostgresConversation::default());
-        let known = (&Names::default(), &Listed::default());
+        let known = (&ReservedNames::default(), &HarmlessStatements::default());
         let read = messages.read(bytes, &conversation, known).unwrap().unwrap();
-        messages.note_sent(bytes, &read);
+        messages.record_sent(bytes, &read);
         messages
     }
 

@@ -11,17 +11,19 @@ mod startup;
 mod statements;
 mod steps;
 
-pub(crate) use self::command::{BoundValues, Command};
+pub(crate) use self::command::{BoundValues, FrontendMessage};
 pub use self::conversation::{PostgresConversation, token_in_query};
 pub(crate) use self::messages::PostgresMessages;
-pub(crate) use self::pipeline::Pipeline;
-pub use self::scanner::{Assignment, Value, Way};
-pub use self::startup::{FirstPacket, SSL_REQUEST, Startup, first_packet_len};
-pub use self::statements::{Effect, PostgresStatements, Reading};
+pub(crate) use self::pipeline::PostgresPipeline;
+pub use self::scanner::{AssignedValue, AssignmentKind, SettingAssignment};
+pub use self::startup::{FirstPacket, SSL_REQUEST, StartupMessage, first_packet_len};
+pub use self::statements::{MessageEffect, PostgresScanResult, PostgresStatements};
 pub(super) use self::steps::lexer;
 pub(crate) use self::steps::listed;
-use super::Malformed;
+use super::MalformedError;
 use crate::base::Reason;
+#[doc(hidden)]
+pub use crate::released::names::wire::postgres::*;
 
 /// The type of a message and its length take so many bytes.
 pub const HEADER: usize = 5;
@@ -32,13 +34,13 @@ pub const HEADER: usize = 5;
 /// # Errors
 /// No message can have this length.
 #[inline]
-pub fn header(bytes: &[u8]) -> Result<Option<(u8, usize)>, Malformed> {
+pub fn header(bytes: &[u8]) -> Result<Option<(u8, usize)>, MalformedError> {
     let Some(&[kind, len @ ..]) = bytes.first_chunk::<HEADER>() else {
         return Ok(None);
     };
     match usize::try_from(i32::from_be_bytes(len)) {
         Ok(len @ 4..) => Ok(Some((kind, len + 1))),
-        _ => Err(Malformed("a message has an impossible length")),
+        _ => Err(MalformedError("a message has an impossible length")),
     }
 }
 
@@ -49,8 +51,8 @@ pub fn message(kind: u8, body: &[u8]) -> Vec<u8> {
 }
 
 /// Whether a message of the server is a changed setting or a notification.
-pub(crate) fn is_async_message(answer: &[u8]) -> bool {
-    matches!(answer[0], b'S' | b'A')
+pub(crate) fn is_async_message(response: &[u8]) -> bool {
+    matches!(response[0], b'S' | b'A')
 }
 
 /// The error with which the gate ends a session.

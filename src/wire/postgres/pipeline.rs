@@ -10,23 +10,23 @@ use memchr::{memchr2, memmem};
 
 use super::statements::take_name;
 use super::{HEADER, PostgresConversation};
-use crate::wire::conversation::{Activity, Conversation};
+use crate::wire::conversation::{ServerActivity, SqlConversation};
 
 /// What one session has sent.
 #[derive(Debug, Default)]
-pub(crate) struct Pipeline {
-    unnamed: Kind,
+pub(crate) struct PostgresPipeline {
+    unnamed: CommitEffect,
     /// The named statements that are not plain. SQL's `PREPARE` makes only plain ones.
-    named: Vec<(Name, Kind)>,
+    named: Vec<(NameHash, CommitEffect)>,
     /// There were more of them than can be kept.
     has_overflowed: bool,
     /// The portal of the last Bind. Any other one may commit.
-    portal: (Name, Kind),
-    block: Block,
+    portal: (NameHash, CommitEffect),
+    block: TransactionBlock,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum Kind {
+enum CommitEffect {
     /// It neither begins nor ends a transaction.
     Plain,
     Begin,
@@ -36,7 +36,7 @@ enum Kind {
 
 /// Whether the server will be in a transaction block when it has run all that it has got.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum Block {
+enum TransactionBlock {
     #[default]
     Unknown,
     /// An error may make it skip the `BEGIN`, but then it also skips the rest of this batch.
@@ -46,9 +46,9 @@ enum Block {
 
 /// The hash of a name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-struct Name(u64);
+struct NameHash(u64);
 
-impl Pipeline {
+impl PostgresPipeline {
     /// Whether the message that begins with `piece` may commit, and the server has not answered the earlier ones.
     #[inline]
     pub fn commits_ahead(&self, piece: &[u8], conversation: &PostgresConversation) -> bool {
@@ -59,23 +59,23 @@ impl Pipeline {
         let is_busy = batches > 0 || executes > 0;
         match piece[0] {
             // One statement and its Sync are one request.
-            b'S' => self.block == Block::Unknown && (batches > 0 || executes > 1),
+            b'S' => self.block == TransactionBlock::Unknown && (batches > 0 || executes > 1),
             b'Q' | b'F' | b'c' | b'f' => is_busy,
-            b'E' => is_busy && self.executed(&piece[HEADER..]) == Kind::MayCommit,
+            b'E' => is_busy && self.executed(&piece[HEADER..]) == CommitEffect::MayCommit,
             _ => false,
         }
     }
 
     /// Call this before the conversation notes the piece. A first piece has the names of its message.
     #[inline]
-    pub fn note_sent(&mut self, piece: &[u8], conversation: &PostgresConversation) {
+    pub fn record_sent(&mut self, piece: &[u8], conversation: &PostgresConversation) {
         if conversation.is_sending() {
             return;
         }
-        if conversation.activity() == Activity::Idle {
+        if conversation.activity() == ServerActivity::Idle {
             self.block = match conversation.in_transaction() {
-                true => Block::Open,
-                false => Block::Unknown,
+                true => TransactionBlock::Open,
+                false => TransactionBlock::Unknown,
             };
         }
         let body = &piece[HEADER..];
@@ -84,86 +84,88 @@ impl Pipeline {
             b'B' => self.portal = self.bound(body).unwrap_or_default(),
             b'C' => self.close(body),
             b'E' => match self.executed(body) {
-                Kind::Begin if self.block == Block::Unknown => self.block = Block::InThisBatch,
-                Kind::Begin | Kind::Plain => {}
-                Kind::MayCommit => self.block = Block::Unknown,
+                CommitEffect::Begin if self.block == TransactionBlock::Unknown => {
+                    self.block = TransactionBlock::InThisBatch
+                }
+                CommitEffect::Begin | CommitEffect::Plain => {}
+                CommitEffect::MayCommit => self.block = TransactionBlock::Unknown,
             },
-            b'S' if self.block == Block::Open => {}
-            b'S' | b'Q' | b'F' => self.block = Block::Unknown,
+            b'S' if self.block == TransactionBlock::Open => {}
+            b'S' | b'Q' | b'F' => self.block = TransactionBlock::Unknown,
             _ => {}
         }
     }
 
     fn parse(&mut self, mut body: &[u8]) {
-        match (take_name(&mut body), Kind::of(body)) {
+        match (take_name(&mut body), CommitEffect::of(body)) {
             (Some([]), kind) => self.unnamed = kind,
-            (Some(name), kind) => self.set(Name::of(name), kind),
+            (Some(name), kind) => self.set(NameHash::of(name), kind),
             (None, _) => {}
         }
     }
 
     fn close(&mut self, body: &[u8]) {
         if let Some(name) = body.strip_prefix(b"S").and_then(|mut rest| take_name(&mut rest)) {
-            self.set(Name::of(name), Kind::Plain);
+            self.set(NameHash::of(name), CommitEffect::Plain);
         }
     }
 
-    fn set(&mut self, name: Name, kind: Kind) {
+    fn set(&mut self, name: NameHash, kind: CommitEffect) {
         self.named.retain(|(other, _)| *other != name);
         match kind {
-            Kind::Plain => {}
+            CommitEffect::Plain => {}
             _ if self.named.len() < NAMED_MAX => self.named.push((name, kind)),
             _ => self.has_overflowed = true,
         }
     }
 
-    fn bound(&self, mut body: &[u8]) -> Option<(Name, Kind)> {
-        let portal = Name::of(take_name(&mut body)?);
+    fn bound(&self, mut body: &[u8]) -> Option<(NameHash, CommitEffect)> {
+        let portal = NameHash::of(take_name(&mut body)?);
         let kind = match take_name(&mut body)? {
             [] => self.unnamed,
-            _ if self.has_overflowed => Kind::MayCommit,
-            _ if self.named.is_empty() => Kind::Plain,
+            _ if self.has_overflowed => CommitEffect::MayCommit,
+            _ if self.named.is_empty() => CommitEffect::Plain,
             name => {
-                let name = Name::of(name);
+                let name = NameHash::of(name);
                 let found = self.named.iter().find(|(other, _)| *other == name);
-                found.map_or(Kind::Plain, |(_, kind)| *kind)
+                found.map_or(CommitEffect::Plain, |(_, kind)| *kind)
             }
         };
         Some((portal, kind))
     }
 
-    fn executed(&self, mut body: &[u8]) -> Kind {
+    fn executed(&self, mut body: &[u8]) -> CommitEffect {
         let (portal, kind) = self.portal;
-        match take_name(&mut body).map(Name::of) == Some(portal) {
+        match take_name(&mut body).map(NameHash::of) == Some(portal) {
             true => kind,
-            false => Kind::MayCommit,
+            false => CommitEffect::MayCommit,
         }
     }
 }
 
-impl Kind {
+impl CommitEffect {
     /// The server takes only one statement in a Parse.
-    fn of(text: &[u8]) -> Kind {
+    fn of(text: &[u8]) -> CommitEffect {
         let word = first_word(text);
         let is_among = |words: &[&str]| words.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()));
         if is_among(&PLAIN) {
-            Kind::Plain
+            CommitEffect::Plain
         } else if is_among(&["BEGIN", "START"]) {
-            Kind::Begin
+            CommitEffect::Begin
         } else {
-            Kind::MayCommit
+            CommitEffect::MayCommit
         }
     }
 }
 
-impl Name {
-    fn of(name: &[u8]) -> Name {
+impl NameHash {
+    fn of(name: &[u8]) -> NameHash {
         if name.is_empty() {
-            return Name::default();
+            return NameHash::default();
         }
         let mut hasher = DefaultHasher::new();
         hasher.write(name);
-        Name(hasher.finish())
+        NameHash(hasher.finish())
     }
 }
 

@@ -1,6 +1,6 @@
 //! The first packet of a connection. It has a length and a code, but no type.
 
-use crate::wire::Malformed;
+use crate::wire::MalformedError;
 use crate::wire::sql::is_space;
 
 /// What a client wants with its first packet.
@@ -13,12 +13,12 @@ pub enum FirstPacket {
     /// The statement of another session is to be cancelled.
     Cancel,
     /// A session.
-    Startup(Startup),
+    Startup(StartupMessage),
 }
 
 /// The packet that begins a session.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Startup {
+pub struct StartupMessage {
     version: [u8; 4],
     parameters: Vec<(Vec<u8>, Vec<u8>)>,
 }
@@ -30,7 +30,7 @@ pub const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 ///
 /// # Errors
 /// The server would not take a packet of this length.
-pub fn first_packet_len(start: &[u8]) -> Result<usize, Malformed> {
+pub fn first_packet_len(start: &[u8]) -> Result<usize, MalformedError> {
     match start.first_chunk().map(|len| u32::from_be_bytes(*len)) {
         Some(len @ 8..=10_004) => Ok(len as usize),
         _ => Err(UNKNOWN),
@@ -42,13 +42,13 @@ impl FirstPacket {
     ///
     /// # Errors
     /// The packet is unknown, or the server could read it in another way.
-    pub fn parse(packet: &[u8]) -> Result<FirstPacket, Malformed> {
+    pub fn parse(packet: &[u8]) -> Result<FirstPacket, MalformedError> {
         match *packet.get(4..).ok_or(UNKNOWN)? {
             [4, 210, 22, 47] => Ok(FirstPacket::Ssl),
             [4, 210, 22, 48] => Ok(FirstPacket::Gss),
             [4, 210, 22, 46, ref key @ ..] if (8..=260).contains(&key.len()) => Ok(FirstPacket::Cancel),
             [0, 3, high, low, ref rest @ ..] => {
-                Startup::parse([0, 3, high, low], rest).map(FirstPacket::Startup)
+                StartupMessage::parse([0, 3, high, low], rest).map(FirstPacket::Startup)
             }
             _ => Err(UNKNOWN),
         }
@@ -61,30 +61,32 @@ impl FirstPacket {
     }
 }
 
-impl Startup {
-    fn parse(version: [u8; 4], mut rest: &[u8]) -> Result<Startup, Malformed> {
+impl StartupMessage {
+    fn parse(version: [u8; 4], mut rest: &[u8]) -> Result<StartupMessage, MalformedError> {
         let mut parameters: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
         while rest != [0] {
             let mut parts = rest.splitn(3, |byte| *byte == 0);
             let (Some(name @ [_, ..]), Some(value), Some(tail)) = (parts.next(), parts.next(), parts.next())
             else {
-                return Err(Malformed("the startup packet is not a list of names and values"));
+                return Err(MalformedError(
+                    "the startup packet is not a list of names and values",
+                ));
             };
             if is_special(name) && parameters.iter().any(|(known, _)| known == name) {
-                return Err(Malformed(
+                return Err(MalformedError(
                     "the startup packet has user, database or options twice",
                 ));
             }
             // The server cuts longer names, so that one database could have many names.
             if matches!(name, b"user" | b"database") && value.len() > 63 {
-                return Err(Malformed(
+                return Err(MalformedError(
                     "the name of the user or the database has more than 63 bytes",
                 ));
             }
             parameters.push((name.to_vec(), value.to_vec()));
             rest = tail;
         }
-        Ok(Startup { version, parameters })
+        Ok(StartupMessage { version, parameters })
     }
 
     /// The user's name.
@@ -216,4 +218,5 @@ fn with_length(body: &[u8]) -> Vec<u8> {
 
 /// The server's options that take no value.
 const SWITCHES: &[u8] = b"bEeFijlnOPsT";
-const UNKNOWN: Malformed = Malformed("the client does not speak version 3 of PostgreSQL's protocol");
+const UNKNOWN: MalformedError =
+    MalformedError("the client does not speak version 3 of PostgreSQL's protocol");

@@ -7,20 +7,20 @@ mod prepared;
 
 use memchr::{memchr, memchr3_iter};
 
-use self::prepared::{ASSIGNMENTS_MAX, PreparedStatements, cut};
-use super::scanner::{Assignment, Finding, Scanner, syntax_change};
+use self::prepared::{ASSIGNMENTS_MAX, PreparedStatements, truncate_name};
+use super::scanner::{PostgresScanner, ScanFinding, SettingAssignment, syntax_change};
 use super::{HEADER, PostgresConversation, header};
-use crate::wire::Malformed;
-use crate::wire::conversation::{Activity, Conversation};
-use crate::wire::sql::{Encoding, Names, Syntax, begins_with};
+use crate::wire::MalformedError;
+use crate::wire::conversation::{ServerActivity, SqlConversation};
+use crate::wire::sql::{ClientEncoding, ReservedNames, StringSyntax, begins_with};
 
 /// What the statements of one session have to do with the gate's names.
 #[derive(Clone, Debug, Default)]
 pub struct PostgresStatements {
     /// The first one reads the text as the server has announced. Others read it in the other possible ways.
-    scanners: Vec<Scanner>,
+    scanners: Vec<PostgresScanner>,
     /// The text whose rest is still to come.
-    text: Option<Text>,
+    text: Option<PendingText>,
     prepared: PreparedStatements,
     /// The portal that the last Bind has made of a statement that only assigns.
     portal: Option<Vec<u8>>,
@@ -30,17 +30,17 @@ pub struct PostgresStatements {
 /// What a piece of a message does.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
-pub struct Reading {
+pub struct PostgresScanResult {
     /// The values that it gives the gate's names, in order.
-    pub assignments: Vec<Assignment>,
+    pub assignments: Vec<SettingAssignment>,
     /// What else it does.
-    pub effect: Effect,
+    pub effect: MessageEffect,
 }
 
 /// What a message can do beside its assignments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
-pub enum Effect {
+pub enum MessageEffect {
     /// It may run any statement.
     #[default]
     Any,
@@ -51,14 +51,14 @@ pub enum Effect {
 }
 
 #[derive(Clone, Debug)]
-enum Text {
+enum PendingText {
     Query,
     /// The text of the statement with this name.
     Parse(Vec<u8>),
 }
 
 impl PostgresStatements {
-    /// Reads the piece that [`Conversation::peek`] has found, before the conversation notes it. `None` if more
+    /// Reads the piece that [`SqlConversation::peek`] has found, before the conversation notes it. `None` if more
     /// of the message has to come first. The first piece of a message may be read more than once.
     ///
     /// # Errors
@@ -67,8 +67,8 @@ impl PostgresStatements {
         &mut self,
         piece: &[u8],
         conversation: &PostgresConversation,
-        names: &Names,
-    ) -> Result<Option<Reading>, Malformed> {
+        names: &ReservedNames,
+    ) -> Result<Option<PostgresScanResult>, MalformedError> {
         if conversation.is_sending() {
             return self.read_text(piece, names, false).map(Some);
         }
@@ -82,34 +82,36 @@ impl PostgresStatements {
             START_MAX
         };
         let may_wait = missing > 0 && piece.len() < needed;
-        let reading = match kind {
+        let result = match kind {
             b'Q' | b'P' if may_wait => None,
-            b'Q' => Some(self.begin_text(Text::Query, body, conversation, names)?),
+            b'Q' => Some(self.begin_text(PendingText::Query, body, conversation, names)?),
             b'P' => self.parse(body, conversation, names)?,
             b'B' => self.bind(body, names),
             b'F' => call(body, names),
             b'E' => self.execute(body),
             b'C' => self.close(body, conversation)?,
             b'S' => {
-                self.prepared.note_sync();
-                Some(Reading::of(Effect::AsBefore))
+                self.prepared.record_sync();
+                Some(PostgresScanResult::of(MessageEffect::AsBefore))
             }
-            b'D' | b'H' => Some(Reading::of(Effect::AsBefore)),
-            _ => Some(Reading::default()),
+            b'D' | b'H' => Some(PostgresScanResult::of(MessageEffect::AsBefore)),
+            _ => Some(PostgresScanResult::default()),
         };
-        match reading {
+        match result {
             None if may_wait => Ok(None),
             // The message ends too early, so the server refuses it.
-            None if missing == 0 => Ok(Some(Reading::default())),
-            None => Err(Malformed(
+            None if missing == 0 => Ok(Some(PostgresScanResult::default())),
+            None => Err(MalformedError(
                 "the name of a statement or of a setting stands too far from the start of its message",
             )),
             // The rest of a message belongs to the flight of its beginning.
-            Some(reading) if missing > 0 && !matches!(kind, b'B' | b'E' | b'C' | b'D') => Ok(Some(Reading {
-                effect: Effect::Any,
-                ..reading
-            })),
-            Some(reading) => Ok(Some(reading)),
+            Some(result) if missing > 0 && !matches!(kind, b'B' | b'E' | b'C' | b'D') => {
+                Ok(Some(PostgresScanResult {
+                    effect: MessageEffect::Any,
+                    ..result
+                }))
+            }
+            Some(result) => Ok(Some(result)),
         }
     }
 
@@ -119,42 +121,42 @@ impl PostgresStatements {
         &mut self,
         mut body: &[u8],
         conversation: &PostgresConversation,
-        names: &Names,
-    ) -> Result<Option<Reading>, Malformed> {
+        names: &ReservedNames,
+    ) -> Result<Option<PostgresScanResult>, MalformedError> {
         let Some(name) = take_name(&mut body) else {
             return Ok(None);
         };
         self.prepared.remove(name, conversation)?;
-        let mut reading = self.begin_text(Text::Parse(name.to_vec()), body, conversation, names)?;
+        let mut result = self.begin_text(PendingText::Parse(name.to_vec()), body, conversation, names)?;
         if !self
             .prepared
-            .note_parse(name, reading.effect == Effect::None, conversation)
+            .record_parse(name, result.effect == MessageEffect::None, conversation)
         {
-            reading.effect = Effect::Any;
+            result.effect = MessageEffect::Any;
         }
-        Ok(Some(reading))
+        Ok(Some(result))
     }
 
     fn begin_text(
         &mut self,
-        text: Text,
+        text: PendingText,
         body: &[u8],
         conversation: &PostgresConversation,
-        names: &Names,
-    ) -> Result<Reading, Malformed> {
+        names: &ReservedNames,
+    ) -> Result<PostgresScanResult, MalformedError> {
         let whole = memchr(0, body).map(|end| &body[..end]);
         if whole.is_some_and(|sql| !self.may_matter(sql)) {
-            return Ok(Reading::default());
+            return Ok(PostgresScanResult::default());
         }
         let syntax = conversation.syntax();
-        self.may_change_syntax |= syntax != Syntax::default();
+        self.may_change_syntax |= syntax != StringSyntax::default();
         // The server announces a change only when it has finished the statements before this one.
         let is_unsure = self.may_change_syntax
-            && conversation.activity() != Activity::Idle
+            && conversation.activity() != ServerActivity::Idle
             && whole.is_none_or(|sql| sql.contains(&b'\\') || !sql.is_ascii());
         let others = SYNTAXES.into_iter().filter(|other| is_unsure && *other != syntax);
         self.scanners
-            .resize_with(1 + others.clone().count(), Scanner::default);
+            .resize_with(1 + others.clone().count(), PostgresScanner::default);
         for (scanner, syntax) in self.scanners.iter_mut().zip([syntax].into_iter().chain(others)) {
             scanner.restart(syntax);
         }
@@ -169,9 +171,14 @@ impl PostgresStatements {
         !self.prepared.is_empty() || memchr3_iter(b's', b'S', b'&', sql).any(matters)
     }
 
-    fn read_text(&mut self, piece: &[u8], names: &Names, is_first: bool) -> Result<Reading, Malformed> {
+    fn read_text(
+        &mut self,
+        piece: &[u8],
+        names: &ReservedNames,
+        is_first: bool,
+    ) -> Result<PostgresScanResult, MalformedError> {
         let Some(text) = self.text.take() else {
-            return Ok(Reading::of(Effect::AsBefore));
+            return Ok(PostgresScanResult::of(MessageEffect::AsBefore));
         };
         let (end, mut found) = (memchr(0, piece), Vec::new());
         for (index, scanner) in self.scanners.iter_mut().enumerate() {
@@ -184,41 +191,54 @@ impl PostgresStatements {
                 found[before..].iter_mut().for_each(make_later);
             }
         }
-        let has_others = |scanner: &Scanner| scanner.has_others || scanner.is_in_statement();
-        let assigns = found.iter().any(|finding| matches!(finding, Finding::Assigns(_)));
+        let has_others = |scanner: &PostgresScanner| scanner.has_others || scanner.is_in_statement();
+        let assigns = found
+            .iter()
+            .any(|finding| matches!(finding, ScanFinding::Assigns(_)));
         let only_assigns = assigns && is_first && end.is_some() && !self.scanners.iter().any(has_others);
-        let mut reading = Reading::of(if only_assigns { Effect::None } else { Effect::Any });
+        let mut result = PostgresScanResult::of(if only_assigns {
+            MessageEffect::None
+        } else {
+            MessageEffect::Any
+        });
         for finding in found {
-            self.note(finding, &text, &mut reading.assignments)?;
+            self.record_finding(finding, &text, &mut result.assignments)?;
         }
         self.text = end.is_none().then_some(text);
-        Ok(reading)
+        Ok(result)
     }
 
-    fn note(&mut self, finding: Finding, text: &Text, now: &mut Vec<Assignment>) -> Result<(), Malformed> {
+    fn record_finding(
+        &mut self,
+        finding: ScanFinding,
+        text: &PendingText,
+        now: &mut Vec<SettingAssignment>,
+    ) -> Result<(), MalformedError> {
         let assignments = match finding {
-            Finding::Assigns(assignment) => vec![assignment],
-            Finding::Executes(name, mention) => self.prepared.executed(&name, mention),
-            Finding::ChangesSyntax => {
+            ScanFinding::Assigns(assignment) => vec![assignment],
+            ScanFinding::Executes(name, mention) => self.prepared.executed(&name, mention),
+            ScanFinding::ChangesSyntax => {
                 self.may_change_syntax = true;
                 return Ok(());
             }
-            Finding::TakesName(parameters) => {
-                if let Text::Parse(name) = text {
+            ScanFinding::TakesName(parameters) => {
+                if let PendingText::Parse(name) = text {
                     self.prepared.remember(name)?.parameters |= parameters;
                 }
                 return Ok(());
             }
-            Finding::Prepares(name, parameters) => return self.prepared.prepare(cut(&name), parameters),
-            Finding::Releases(name) => {
+            ScanFinding::Prepares(name, parameters) => {
+                return self.prepared.prepare(truncate_name(&name), parameters);
+            }
+            ScanFinding::Releases(name) => {
                 self.prepared.release(name.as_deref());
                 return Ok(());
             }
         };
         match text {
-            Text::Query => now.extend(assignments),
-            Text::Parse(_) if assignments.is_empty() => {}
-            Text::Parse(name) => {
+            PendingText::Query => now.extend(assignments),
+            PendingText::Parse(_) if assignments.is_empty() => {}
+            PendingText::Parse(name) => {
                 let kept = &mut self.prepared.remember(name)?.assignments;
                 kept.extend(assignments);
                 // The server refuses a Parse with several statements.
@@ -230,78 +250,82 @@ impl PostgresStatements {
 
     // ---- prepared statements
 
-    fn bind(&mut self, mut body: &[u8], names: &Names) -> Option<Reading> {
+    fn bind(&mut self, mut body: &[u8], names: &ReservedNames) -> Option<PostgresScanResult> {
         self.portal = None;
         if self.prepared.is_empty() {
-            return Some(Reading::default());
+            return Some(PostgresScanResult::default());
         }
         let (portal, name) = (take_name(&mut body)?, take_name(&mut body)?);
         let Some(mut prepared) = self.prepared.bound(name) else {
-            return Some(Reading::default());
+            return Some(PostgresScanResult::default());
         };
         let mut assignments = std::mem::take(&mut prepared.assignments);
         for value in values(body, prepared.parameters)? {
             self.may_change_syntax |= syntax_change(value).is_some();
             let is_ours = names.has(value) || prepared.parameters == u64::MAX && names.is_in(value);
-            assignments.extend(is_ours.then(|| Assignment::by_function(value)));
+            assignments.extend(is_ours.then(|| SettingAssignment::by_function(value)));
         }
         self.portal = prepared.only_assigns.then(|| portal.to_vec());
         let effect = if prepared.only_assigns {
-            Effect::None
+            MessageEffect::None
         } else {
-            Effect::Any
+            MessageEffect::Any
         };
-        Some(Reading { assignments, effect })
+        Some(PostgresScanResult { assignments, effect })
     }
 
-    fn execute(&mut self, mut body: &[u8]) -> Option<Reading> {
+    fn execute(&mut self, mut body: &[u8]) -> Option<PostgresScanResult> {
         let Some(portal) = &self.portal else {
-            return Some(Reading::default());
+            return Some(PostgresScanResult::default());
         };
         let is_bound = take_name(&mut body)? == portal;
-        Some(Reading::of(if is_bound { Effect::AsBefore } else { Effect::Any }))
+        Some(PostgresScanResult::of(if is_bound {
+            MessageEffect::AsBefore
+        } else {
+            MessageEffect::Any
+        }))
     }
 
     fn close(
         &mut self,
         body: &[u8],
         conversation: &PostgresConversation,
-    ) -> Result<Option<Reading>, Malformed> {
+    ) -> Result<Option<PostgresScanResult>, MalformedError> {
         let name = match body.split_first() {
             Some((b'S', mut rest)) => take_name(&mut rest),
-            Some(_) => return Ok(Some(Reading::of(Effect::AsBefore))),
+            Some(_) => return Ok(Some(PostgresScanResult::of(MessageEffect::AsBefore))),
             None => None,
         };
         let Some(name) = name else {
             return Ok(None);
         };
         self.prepared.remove(name, conversation)?;
-        Ok(Some(Reading::of(Effect::None)))
+        Ok(Some(PostgresScanResult::of(MessageEffect::None)))
     }
 }
 
-impl Reading {
-    fn of(effect: Effect) -> Reading {
+impl PostgresScanResult {
+    fn of(effect: MessageEffect) -> PostgresScanResult {
         let assignments = Vec::new();
-        Reading { assignments, effect }
+        PostgresScanResult { assignments, effect }
     }
 }
 
-fn make_later(finding: &mut Finding) {
-    if let Finding::Assigns(assignment) = finding {
+fn make_later(finding: &mut ScanFinding) {
+    if let ScanFinding::Assigns(assignment) = finding {
         assignment.make_later();
     }
 }
 
 /// Reads a FunctionCall.
-fn call(mut body: &[u8], names: &Names) -> Option<Reading> {
+fn call(mut body: &[u8], names: &ReservedNames) -> Option<PostgresScanResult> {
     let is_set_config = body.split_off(..4)? == SET_CONFIG.to_be_bytes();
     let ours = values(body, is_set_config.into())?
         .into_iter()
         .filter(|name| names.has(name));
-    Some(Reading {
-        assignments: ours.map(Assignment::by_function).collect(),
-        effect: Effect::Any,
+    Some(PostgresScanResult {
+        assignments: ours.map(SettingAssignment::by_function).collect(),
+        effect: MessageEffect::Any,
     })
 }
 
@@ -335,7 +359,7 @@ fn values(mut body: &[u8], wanted: u64) -> Option<Vec<&[u8]>> {
 /// The name of a statement or a portal.
 pub(super) fn take_name<'a>(body: &mut &'a [u8]) -> Option<&'a [u8]> {
     let len = memchr(0, body)?;
-    Some(cut(&body.split_off(..=len)?[..len]))
+    Some(truncate_name(&body.split_off(..=len)?[..len]))
 }
 
 /// A text is read once it has come whole, or so many bytes of it have.
@@ -345,20 +369,20 @@ const VALUES_MAX: usize = 1024 * 1024;
 /// The OID of the function `set_config`.
 pub(super) const SET_CONFIG: u32 = 2078;
 
-const SYNTAXES: [Syntax; 6] = {
-    const fn syntax(has_escapes: bool, encoding: Encoding) -> Syntax {
-        Syntax {
+const SYNTAXES: [StringSyntax; 6] = {
+    const fn syntax(has_escapes: bool, encoding: ClientEncoding) -> StringSyntax {
+        StringSyntax {
             has_escapes,
             encoding,
         }
     }
     [
-        syntax(false, Encoding::Ascii),
-        syntax(true, Encoding::Ascii),
-        syntax(false, Encoding::Pairs),
-        syntax(true, Encoding::Pairs),
-        syntax(false, Encoding::ShiftJis),
-        syntax(true, Encoding::ShiftJis),
+        syntax(false, ClientEncoding::Ascii),
+        syntax(true, ClientEncoding::Ascii),
+        syntax(false, ClientEncoding::Pairs),
+        syntax(true, ClientEncoding::Pairs),
+        syntax(false, ClientEncoding::ShiftJis),
+        syntax(true, ClientEncoding::ShiftJis),
     ]
 };
 

@@ -3,32 +3,37 @@
 
 use std::sync::LazyLock;
 
-use super::lexer::{Lexeme, Lexer};
+use super::lexer::{PostgresLexeme, PostgresLexer};
 use crate::wire::outline::outline;
-use crate::wire::sql::{Names, Syntax, contains};
+use crate::wire::sql::{ReservedNames, StringSyntax, contains};
 use crate::wire::steps::{
-    Item, Kind, Listed, Operand, Set, Step, blank_markers, each_statement, eat, eat_alias,
+    HarmlessStatements, LexemeKind, SetOperation, SqlLexeme, SqlOperand, SqlStep, blank_markers,
+    each_statement, eat, eat_alias,
 };
 
-/// The steps of a text, and the text from its first [`Step::Work`] on. `more` are further harmless statements.
-pub(super) fn recognise<'a>(sql: &'a [u8], syntax: Syntax, more: &Listed) -> (Vec<Step>, Option<&'a [u8]>) {
+/// The steps of a text, and the text from its first [`SqlStep::Work`] on. `more` are further harmless statements.
+pub(super) fn recognise<'a>(
+    sql: &'a [u8],
+    syntax: StringSyntax,
+    more: &HarmlessStatements,
+) -> (Vec<SqlStep>, Option<&'a [u8]>) {
     let mut steps = Vec::new();
     let work = each_statement(sql, lexer(syntax), |items, _| {
         let found = statement(items, more);
         found.map(|found| steps.extend(found)).is_some()
     });
-    steps.extend(work.map(|_| Step::Work));
+    steps.extend(work.map(|_| SqlStep::Work));
     (steps, work)
 }
 
 /// See [`blank_markers`]. The marker is the schema in `fencegate.set_config('NAME', …)`, with one of the gate's names.
 pub(super) fn without_markers(
     sql: &[u8],
-    syntax: Syntax,
-    (names, more): (&Names, &Listed),
+    syntax: StringSyntax,
+    (names, more): (&ReservedNames, &HarmlessStatements),
 ) -> Option<Vec<u8>> {
     contains(sql, b"fencegate.set_config").then_some(())?;
-    let marker_len = |mut items: &[Item]| {
+    let marker_len = |mut items: &[SqlLexeme]| {
         let fits = items.split_off_first()?.is_any(&["select", ","])
             && eat(&mut items, &["fencegate", ".", "set_config", "("]);
         (fits && names.has(operand(&mut items)?.text()?)).then_some(2)
@@ -38,68 +43,72 @@ pub(super) fn without_markers(
     })
 }
 
-/// The [`outline`] of a text, from its first [`Step::Work`] on.
-pub(super) fn outline_of_work(sql: &[u8], syntax: Syntax, more: &Listed) -> String {
+/// The [`outline`] of a text, from its first [`SqlStep::Work`] on.
+pub(super) fn outline_of_work(sql: &[u8], syntax: StringSyntax, more: &HarmlessStatements) -> String {
     outline(recognise(sql, syntax, more).1.unwrap_or(sql), lexer(syntax))
 }
 
-/// See [`Listed::of`].
-pub(crate) fn listed<'a>(texts: impl IntoIterator<Item = &'a str>) -> Option<Listed> {
-    Listed::of(texts, || lexer(Syntax::default()))
+/// See [`HarmlessStatements::of`].
+pub(crate) fn listed<'a>(texts: impl IntoIterator<Item = &'a str>) -> Option<HarmlessStatements> {
+    HarmlessStatements::of(texts, || lexer(StringSyntax::default()))
 }
 
-pub(in crate::wire) fn lexer(syntax: Syntax) -> impl FnMut(&mut &[u8]) -> Option<Item> {
-    let (mut lexer, mut is_lost) = (Lexer::default(), false);
+pub(in crate::wire) fn lexer(syntax: StringSyntax) -> impl FnMut(&mut &[u8]) -> Option<SqlLexeme> {
+    let (mut lexer, mut is_lost) = (PostgresLexer::default(), false);
     lexer.restart(syntax);
     move |bytes| {
         let lexeme = lexer.next(bytes);
         is_lost |= lexeme.is_err();
         let kind = match lexeme.ok().filter(|_| !is_lost)?? {
-            Lexeme::Sign(sign) => return Some(Item::new(Kind::Sign, &[sign])),
-            Lexeme::String if !lexer.text.is_whole() => Kind::LongText,
-            _ if !lexer.text.is_whole() => Kind::Odd,
-            Lexeme::Word => Kind::Word,
-            Lexeme::Name => Kind::Name,
-            Lexeme::String => Kind::Text,
-            Lexeme::Number => Kind::Number,
-            Lexeme::Parameter => Kind::Parameter,
+            PostgresLexeme::Sign(sign) => return Some(SqlLexeme::new(LexemeKind::Sign, &[sign])),
+            PostgresLexeme::String if !lexer.text.is_whole() => LexemeKind::LongText,
+            _ if !lexer.text.is_whole() => LexemeKind::Odd,
+            PostgresLexeme::Word => LexemeKind::Word,
+            PostgresLexeme::Name => LexemeKind::Name,
+            PostgresLexeme::String => LexemeKind::Text,
+            PostgresLexeme::Number => LexemeKind::Number,
+            PostgresLexeme::Parameter => LexemeKind::Parameter,
         };
-        Some(Item::new(kind, &lexer.value()))
+        Some(SqlLexeme::new(kind, &lexer.value()))
     }
 }
 
-fn statement(items: &[Item], more: &Listed) -> Option<Vec<Step>> {
+fn statement(items: &[SqlLexeme], more: &HarmlessStatements) -> Option<Vec<SqlStep>> {
     let (verb, rest) = items.split_first()?;
     let known = match &verb.text[..] {
-        _ if verb.kind != Kind::Word => None,
-        b"begin" | b"start" => Some(vec![Step::Begin]),
-        b"commit" | b"end" => ending(Step::Commit, rest),
-        b"rollback" | b"abort" => ending(Step::Rollback, rest),
-        b"savepoint" | b"release" | b"listen" | b"unlisten" => Some(vec![Step::Setting]),
+        _ if verb.kind != LexemeKind::Word => None,
+        b"begin" | b"start" => Some(vec![SqlStep::Begin]),
+        b"commit" | b"end" => ending(SqlStep::Commit, rest),
+        b"rollback" | b"abort" => ending(SqlStep::Rollback, rest),
+        b"savepoint" | b"release" | b"listen" | b"unlisten" => Some(vec![SqlStep::Setting]),
         b"show" => Some(Vec::new()),
-        b"discard" | b"deallocate" | b"close" => Some(vec![Step::Read]),
+        b"discard" | b"deallocate" | b"close" => Some(vec![SqlStep::Read]),
         b"set" | b"reset" => set(rest),
         b"select" => set_configs(rest),
         _ => None,
     };
     known
-        .or_else(|| HARMLESS.has(items).then(|| vec![Step::Read]))
+        .or_else(|| HARMLESS.has(items).then(|| vec![SqlStep::Read]))
         .or_else(|| Some(vec![more.step(items)?]))
 }
 
 /// What follows `COMMIT` or `ROLLBACK`.
-fn ending(step: Step, mut rest: &[Item]) -> Option<Vec<Step>> {
+fn ending(step: SqlStep, mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
     let _is_wordy = eat(&mut rest, &["work"]) || eat(&mut rest, &["transaction"]);
-    if step == Step::Rollback && eat(&mut rest, &["to"]) {
-        return Some(vec![Step::Setting]);
+    if step == SqlStep::Rollback && eat(&mut rest, &["to"]) {
+        return Some(vec![SqlStep::Setting]);
     }
     let chains = !eat(&mut rest, &["and", "no", "chain"]) && eat(&mut rest, &["and", "chain"]);
-    rest.is_empty()
-        .then(|| [step].into_iter().chain(chains.then_some(Step::Begin)).collect())
+    rest.is_empty().then(|| {
+        [step]
+            .into_iter()
+            .chain(chains.then_some(SqlStep::Begin))
+            .collect()
+    })
 }
 
 /// What follows `SET` or `RESET`. Neither can have an expression.
-fn set(mut rest: &[Item]) -> Option<Vec<Step>> {
+fn set(mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
     if rest.iter().any(|item| item.is("uescape")) {
         return None;
     }
@@ -107,9 +116,9 @@ fn set(mut rest: &[Item]) -> Option<Vec<Step>> {
     let is_local = has_scope && rest[0].is("local");
     rest = &rest[usize::from(has_scope)..];
     if eat(&mut rest, &["transaction", "snapshot"]) {
-        return Some(vec![Step::Read]);
+        return Some(vec![SqlStep::Read]);
     }
-    if matches!(rest, [word, mode, ..] if word.is("transaction") && mode.kind == Kind::Word) {
+    if matches!(rest, [word, mode, ..] if word.is("transaction") && mode.kind == LexemeKind::Word) {
         return Some(Vec::new());
     }
     let mut name = rest.split_off_first().filter(|item| is_name(item))?.text.to_vec();
@@ -119,13 +128,15 @@ fn set(mut rest: &[Item]) -> Option<Vec<Step>> {
     }
     let value = match rest {
         [sign, value] if sign.is_any(&["=", "to"]) && !value.is("default") => match value.kind {
-            Kind::Word | Kind::Name | Kind::Text | Kind::Number => Operand::Text(value.text.to_vec()),
-            _ => Operand::Unknown,
+            LexemeKind::Word | LexemeKind::Name | LexemeKind::Text | LexemeKind::Number => {
+                SqlOperand::Text(value.text.to_vec())
+            }
+            _ => SqlOperand::Unknown,
         },
-        _ => Operand::Unknown,
+        _ => SqlOperand::Unknown,
     };
-    let (name, is_local) = (Operand::Text(name), Operand::truth(is_local));
-    Some(vec![Step::Sets(Set {
+    let (name, is_local) = (SqlOperand::Text(name), SqlOperand::truth(is_local));
+    Some(vec![SqlStep::Sets(SetOperation {
         name,
         value,
         is_local,
@@ -133,14 +144,14 @@ fn set(mut rest: &[Item]) -> Option<Vec<Step>> {
 }
 
 /// What follows `SELECT`, if it is nothing but calls of `set_config`.
-fn set_configs(mut rest: &[Item]) -> Option<Vec<Step>> {
-    let mut steps = vec![Step::Read];
+fn set_configs(mut rest: &[SqlLexeme]) -> Option<Vec<SqlStep>> {
+    let mut steps = vec![SqlStep::Read];
     loop {
         eat(&mut rest, &["pg_catalog", "."]);
         eat(&mut rest, &["set_config", "("]).then_some(())?;
         let mut argument = |end: &str| operand(&mut rest).filter(|_| eat(&mut rest, &[end]));
         let (name, value, is_local) = (argument(",")?, argument(",")?, argument(")")?);
-        steps.push(Step::Sets(Set {
+        steps.push(SqlStep::Sets(SetOperation {
             name,
             value,
             is_local,
@@ -155,18 +166,18 @@ fn set_configs(mut rest: &[Item]) -> Option<Vec<Step>> {
 }
 
 /// A literal or a parameter, with parentheses and casts that keep its text.
-fn operand(rest: &mut &[Item]) -> Option<Operand> {
+fn operand(rest: &mut &[SqlLexeme]) -> Option<SqlOperand> {
     let mut depth = 0;
     while eat(rest, &["cast", "("]) || eat(rest, &["("]) {
         depth += 1;
     }
     let item = rest.split_off_first()?;
     let value = match item.kind {
-        Kind::Text | Kind::Number => Operand::Text(item.text.to_vec()),
-        Kind::Word if item.is_any(&["true", "false"]) => Operand::truth(item.is("true")),
-        Kind::Parameter => {
+        LexemeKind::Text | LexemeKind::Number => SqlOperand::Text(item.text.to_vec()),
+        LexemeKind::Word if item.is_any(&["true", "false"]) => SqlOperand::truth(item.is("true")),
+        LexemeKind::Parameter => {
             let number: usize = str::from_utf8(&item.text).ok()?.parse().ok()?;
-            Operand::Parameter(number.checked_sub(1)?)
+            SqlOperand::Parameter(number.checked_sub(1)?)
         }
         _ => return None,
     };
@@ -184,14 +195,14 @@ fn operand(rest: &mut &[Item]) -> Option<Operand> {
     }
 }
 
-fn is_name(item: &Item) -> bool {
-    matches!(item.kind, Kind::Word | Kind::Name)
+fn is_name(item: &SqlLexeme) -> bool {
+    matches!(item.kind, LexemeKind::Word | LexemeKind::Name)
 }
 
 const TYPES: [&str; 4] = ["text", "varchar", "bool", "boolean"];
 const NUMBERS: [&str; 6] = ["int", "integer", "int4", "int8", "bigint", "numeric"];
 
-static HARMLESS: LazyLock<Listed> = LazyLock::new(|| {
+static HARMLESS: LazyLock<HarmlessStatements> = LazyLock::new(|| {
     let lines = include_str!("harmless.sql").lines();
     listed(lines.filter(|line| !line.starts_with("--"))).expect("each line is one statement")
 });

@@ -1,23 +1,23 @@
 //! The PROXY header against another implementation, against every split, and against what is malformed.
 
-use proxy_header::{ParseConfig, ProxiedAddress, ProxyHeader, Tlv};
+use proxy_header::{ParseConfig, ProxiedAddress, Tlv};
 
-use super::{Addresses, Header, Malformed, wanted, write};
+use super::{MalformedError, ProxyAddresses, ProxyHeader, wanted, write};
 
 const MAX: usize = 64 * 1024;
 
-fn addresses(source: &str, destination: &str) -> Addresses {
-    Addresses {
+fn addresses(source: &str, destination: &str) -> ProxyAddresses {
+    ProxyAddresses {
         source: source.parse().unwrap(),
         destination: destination.parse().unwrap(),
     }
 }
 
 /// A header of version 2 by the other implementation.
-fn other(addresses: Option<Addresses>, tlvs: &[(u8, &[u8])]) -> Vec<u8> {
+fn other(addresses: Option<ProxyAddresses>, tlvs: &[(u8, &[u8])]) -> Vec<u8> {
     let mut header = match addresses {
-        Some(a) => ProxyHeader::with_address(ProxiedAddress::stream(a.source, a.destination)),
-        None => ProxyHeader::with_local(),
+        Some(a) => proxy_header::ProxyHeader::with_address(ProxiedAddress::stream(a.source, a.destination)),
+        None => proxy_header::ProxyHeader::with_local(),
     };
     for (kind, value) in tlvs {
         header.append_tlv(Tlv::Custom(*kind, (*value).into()));
@@ -28,8 +28,8 @@ fn other(addresses: Option<Addresses>, tlvs: &[(u8, &[u8])]) -> Vec<u8> {
     out
 }
 
-fn refused(bytes: &[u8]) -> Malformed {
-    Header::parse(bytes, MAX).unwrap_err()
+fn refused(bytes: &[u8]) -> MalformedError {
+    ProxyHeader::parse(bytes, MAX).unwrap_err()
 }
 
 #[test]
@@ -40,10 +40,10 @@ fn what_another_implementation_writes_is_read_whole_at_every_split() {
         let bytes = other(from, &[(0xe0, b"r/1"), (4, b""), (0xe1, b"34")]);
         let long = [&bytes[..], b"payload"].concat();
         for cut in 0..bytes.len() {
-            assert_eq!(Header::parse(&long[..cut], MAX), Ok(None), "{cut}");
+            assert_eq!(ProxyHeader::parse(&long[..cut], MAX), Ok(None), "{cut}");
         }
         for cut in bytes.len()..=long.len() {
-            let (header, len) = Header::parse(&long[..cut], MAX).unwrap().unwrap();
+            let (header, len) = ProxyHeader::parse(&long[..cut], MAX).unwrap().unwrap();
             assert_eq!((header.addresses, len), (from, bytes.len()));
             assert_eq!(header.tlv(0xe0), Ok(Some(&b"r/1"[..])));
             assert_eq!(header.tlv(0xe1), Ok(Some(&b"34"[..])));
@@ -58,7 +58,7 @@ fn what_is_written_is_read_by_another_implementation() {
         let ours = addresses(source, destination);
         let mut out = Vec::new();
         write(&mut out, ours);
-        let (header, len) = ProxyHeader::parse(&out, ParseConfig::default()).unwrap();
+        let (header, len) = proxy_header::ProxyHeader::parse(&out, ParseConfig::default()).unwrap();
         let theirs = header.proxied_address().unwrap();
         assert_eq!(
             (theirs.source, theirs.destination),
@@ -68,7 +68,7 @@ fn what_is_written_is_read_by_another_implementation() {
     }
     let mut out = Vec::new();
     write(&mut out, addresses("10.1.2.3:4", "[::1]:5"));
-    let (header, _) = Header::parse(&out, MAX).unwrap().unwrap();
+    let (header, _) = ProxyHeader::parse(&out, MAX).unwrap().unwrap();
     assert_eq!(
         header.addresses,
         Some(addresses("[::ffff:10.1.2.3]:4", "[::1]:5"))
@@ -92,12 +92,12 @@ fn lines_of_version_1_are_read_exactly_at_every_split() {
         let long = format!("{text}GET /");
         for cut in 0..text.len() {
             assert_eq!(
-                Header::parse(&long.as_bytes()[..cut], MAX),
+                ProxyHeader::parse(&long.as_bytes()[..cut], MAX),
                 Ok(None),
                 "{text} {cut}"
             );
         }
-        let (header, len) = Header::parse(long.as_bytes(), MAX).unwrap().unwrap();
+        let (header, len) = ProxyHeader::parse(long.as_bytes(), MAX).unwrap().unwrap();
         assert_eq!((header.addresses, len), (from, text.len()), "{text}");
         assert_eq!(header.tlvs().count(), 0);
     }
@@ -137,7 +137,7 @@ fn whoever_reads_what_is_wanted_reads_the_header_and_no_byte_more() {
     ] {
         let long = [&header[..], &[b'p'; 100]].concat();
         let (mut came, mut reads) = (0, 0);
-        while Header::parse(&long[..came], MAX).unwrap().is_none() {
+        while ProxyHeader::parse(&long[..came], MAX).unwrap().is_none() {
             came += wanted(&long[..came]);
             reads += 1;
         }
@@ -180,15 +180,15 @@ fn lengths_that_do_not_fit_are_malformed() {
     refused(&with_length(11));
     assert_eq!(
         refused(&with_length(16)),
-        Malformed("a TLV runs past the end of its header")
+        MalformedError("a TLV runs past the end of its header")
     );
     refused(&with_length(13));
-    assert!(Header::parse(&with_length(12), MAX).unwrap().is_some());
+    assert!(ProxyHeader::parse(&with_length(12), MAX).unwrap().is_some());
     // By its length alone, before it is there.
-    let (_, len) = Header::parse(&bytes, bytes.len()).unwrap().unwrap();
+    let (_, len) = ProxyHeader::parse(&bytes, bytes.len()).unwrap().unwrap();
     assert_eq!(len, bytes.len());
-    Header::parse(&bytes[..16], bytes.len() - 1).unwrap_err();
-    Header::parse(b"PROXY UNKNOWN\r\n", 14).unwrap_err();
+    ProxyHeader::parse(&bytes[..16], bytes.len() - 1).unwrap_err();
+    ProxyHeader::parse(b"PROXY UNKNOWN\r\n", 14).unwrap_err();
 }
 
 #[test]
@@ -196,18 +196,21 @@ fn datagrams_and_unix_sockets_have_no_addresses_here() {
     let mut unix = b"\r\n\r\n\0\r\nQUIT\n\x21\x31\x00\xdd".to_vec();
     unix.extend_from_slice(&[b'x'; 216]);
     unix.extend_from_slice(b"\xe1\x00\x0234");
-    let (header, len) = Header::parse(&unix, MAX).unwrap().unwrap();
+    let (header, len) = ProxyHeader::parse(&unix, MAX).unwrap().unwrap();
     assert_eq!((header.addresses, len), (None, unix.len()));
     assert_eq!(header.tlv(0xe1), Ok(Some(&b"34"[..])));
     let mut datagram = other(Some(addresses("10.1.2.3:4", "192.0.2.1:5")), &[]);
     datagram[13] = 0x12;
-    assert_eq!(Header::parse(&datagram, MAX).unwrap().unwrap().0.addresses, None);
+    assert_eq!(
+        ProxyHeader::parse(&datagram, MAX).unwrap().unwrap().0.addresses,
+        None
+    );
 }
 
 #[test]
 fn a_tlv_that_is_there_twice_is_malformed_for_whoever_reads_it() {
     let bytes = other(None, &[(0xe0, b"a"), (0xe1, b"1"), (0xe1, b"1")]);
-    let (header, _) = Header::parse(&bytes, MAX).unwrap().unwrap();
+    let (header, _) = ProxyHeader::parse(&bytes, MAX).unwrap().unwrap();
     assert_eq!(header.tlv(0xe0), Ok(Some(&b"a"[..])));
     header.tlv(0xe1).unwrap_err();
 }
@@ -218,14 +221,14 @@ fn a_checksum_must_be_right() {
     let sum = crc32c::crc32c(&bytes);
     let at = bytes.len() - 4;
     bytes[at..].copy_from_slice(&sum.to_be_bytes());
-    assert!(Header::parse(&bytes, MAX).unwrap().is_some());
+    assert!(ProxyHeader::parse(&bytes, MAX).unwrap().is_some());
     // The token, and the sum itself.
     for at in (19..21).chain(at..at + 4) {
         let mut bytes = bytes.clone();
         bytes[at] ^= 1;
         assert_eq!(
             refused(&bytes),
-            Malformed("a PROXY header's checksum is wrong"),
+            MalformedError("a PROXY header's checksum is wrong"),
             "{at}"
         );
     }

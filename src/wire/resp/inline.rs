@@ -3,14 +3,10 @@
 
 use std::ops::Range;
 
-use super::ProtocolError;
+use super::RespError;
 
 /// Splits a line, given without its end, into words. They are appended to `text` without their quotes.
-pub(super) fn split(
-    line: &[u8],
-    text: &mut Vec<u8>,
-    words: &mut Vec<Range<usize>>,
-) -> Result<(), ProtocolError> {
+pub(super) fn split(line: &[u8], text: &mut Vec<u8>, words: &mut Vec<Range<usize>>) -> Result<(), RespError> {
     let mut rest = line;
     while let Some(begin) = rest.iter().position(|byte| !is_space(*byte)) {
         let start = text.len();
@@ -26,7 +22,7 @@ fn is_space(byte: u8) -> bool {
 }
 
 /// Appends the word at the start of `rest`, and gives what follows the word.
-fn word<'l>(mut rest: &'l [u8], text: &mut Vec<u8>) -> Result<&'l [u8], ProtocolError> {
+fn word<'l>(mut rest: &'l [u8], text: &mut Vec<u8>) -> Result<&'l [u8], RespError> {
     loop {
         rest = match rest {
             [] => return Ok(rest),
@@ -41,12 +37,12 @@ fn word<'l>(mut rest: &'l [u8], text: &mut Vec<u8>) -> Result<&'l [u8], Protocol
 }
 
 /// Appends the text up to the closing quote, which ends the word.
-fn quoted<'l>(quote: u8, mut rest: &'l [u8], text: &mut Vec<u8>) -> Result<&'l [u8], ProtocolError> {
+fn quoted<'l>(quote: u8, mut rest: &'l [u8], text: &mut Vec<u8>) -> Result<&'l [u8], RespError> {
     loop {
         let (byte, tail) = match rest {
-            [] => return Err(ProtocolError::Quotes),
+            [] => return Err(RespError::Quotes),
             [end, tail @ ..] if *end == quote => match tail.first() {
-                Some(next) if !is_space(*next) => return Err(ProtocolError::Quotes),
+                Some(next) if !is_space(*next) => return Err(RespError::Quotes),
                 _ => return Ok(tail),
             },
             [b'\\', b'\'', tail @ ..] if quote == b'\'' => (b'\'', tail),

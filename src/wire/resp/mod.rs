@@ -1,8 +1,8 @@
-//! RESP, the protocol of Redis, in versions 2 and 3: commands as clients send them ([`Requests`]), where each
-//! reply of the server ends ([`Replies`]), and small replies as values ([`Value`]).
+//! RESP, the protocol of Redis, in versions 2 and 3: commands as clients send them ([`CommandParser`]), where each
+//! reply of the server ends ([`ReplyParser`]), and small replies as values ([`RespValue`]).
 //!
 //! The result is the same however the bytes are split. The readers are at least as strict as Redis: bytes
-//! that Redis could read in another way are a [`ProtocolError`], after which the connection has to be closed.
+//! that Redis could read in another way are a [`RespError`], after which the connection has to be closed.
 
 pub(crate) mod addresses;
 mod inline;
@@ -13,14 +13,18 @@ mod tests;
 mod value;
 mod write;
 
-pub use self::reply::{Frame, Replies, short_reply};
-pub use self::request::{BULK_BYTES_MAX, Known, Passed, Read, Requests, WORDS_MAX};
-pub use self::value::Value;
+pub use self::reply::{ReplyParser, ReplySummary, short_reply};
+pub use self::request::{
+    BULK_BYTES_MAX, CommandParser, CommandStatus, PartialCommand, PassProgress, WORDS_MAX,
+};
+pub use self::value::RespValue;
 pub use self::write::{write_command, write_error};
+#[doc(hidden)]
+pub use crate::released::names::wire::resp::*;
 
 /// The bytes are not RESP, or pass a bound. The texts are those of Redis, as far as Redis has one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum ProtocolError {
+pub enum RespError {
     /// A command that is typed as a line, and too long for that.
     #[error("too big inline request")]
     LongInline,
@@ -58,7 +62,7 @@ const NUMBER_BYTES_MAX: usize = 32;
 
 /// The line at the start of `bytes`, without its type byte, and the index behind it; `None` if the line is
 /// not whole yet.
-fn number_line(bytes: &[u8], wrong: ProtocolError) -> Result<Option<(&[u8], usize)>, ProtocolError> {
+fn number_line(bytes: &[u8], wrong: RespError) -> Result<Option<(&[u8], usize)>, RespError> {
     let looked_at = &bytes[..bytes.len().min(NUMBER_BYTES_MAX + 1)];
     let Some(at) = memchr::memchr(b'\r', looked_at) else {
         return if looked_at.len() > NUMBER_BYTES_MAX {
@@ -70,7 +74,7 @@ fn number_line(bytes: &[u8], wrong: ProtocolError) -> Result<Option<(&[u8], usiz
     match bytes.get(at + 1) {
         None => Ok(None),
         Some(b'\n') => Ok(Some((&bytes[1..at], at + 2))),
-        Some(_) => Err(ProtocolError::LineEnd),
+        Some(_) => Err(RespError::LineEnd),
     }
 }
 

@@ -3,19 +3,19 @@
 
 use smallvec::SmallVec;
 
-use super::{NUMBER_BYTES_MAX, ProtocolError, number, number_line, plain_line};
+use super::{NUMBER_BYTES_MAX, RespError, number, number_line, plain_line};
 
 /// Follows the replies of one connection.
 #[derive(Debug, Default)]
-pub struct Replies {
+pub struct ReplyParser {
     /// The values that are not whole yet, from the outermost inwards. Empty between two replies.
-    open: Vec<Open>,
-    state: State,
+    open: Vec<OpenAggregate>,
+    state: ReplyParserState,
     /// The first bytes of the current line, without its type.
     line: Vec<u8>,
     /// Whether the last byte of the current line was a CR.
     cr: bool,
-    frame: Frame,
+    frame: ReplySummary,
     /// The depths of open values that are no elements: an attribute, which belongs to the value behind it, or
     /// a push, which may come between any two elements.
     asides: Vec<usize>,
@@ -23,7 +23,7 @@ pub struct Replies {
 
 /// What is still to come of a value that holds others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Open {
+enum OpenAggregate {
     /// This many elements.
     Elements(u64),
     /// Elements, up to a `.`.
@@ -33,7 +33,7 @@ enum Open {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum State {
+enum ReplyParserState {
     /// Before a value.
     #[default]
     Type,
@@ -45,7 +45,7 @@ enum State {
 
 /// What is known of a reply.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Frame {
+pub struct ReplySummary {
     /// Its first bytes, without those of an attribute.
     head: SmallVec<[u8; HEAD_BYTES_MAX]>,
     /// The last integer in it.
@@ -54,18 +54,18 @@ pub struct Frame {
 }
 
 const HEAD_BYTES_MAX: usize = 64;
-/// So much of an error is enough for [`Frame::breaks_off`].
+/// So much of an error is enough for [`ReplySummary::breaks_off`].
 const ERROR_BYTES_MAX: usize = 256;
 /// Replies of Redis are never nested so deep, not even those of scripts: Lua's stack ends after 8000.
 const DEPTH_MAX: usize = 10_000;
 
-impl Replies {
+impl ReplyParser {
     /// Reads on to the end of the current reply. Gives how many of the bytes belong to the reply, and whether
-    /// it ends with them. After its end [`Replies::frame`] tells what it was.
+    /// it ends with them. After its end [`ReplyParser::frame`] tells what it was.
     ///
     /// # Errors
-    /// [`ProtocolError`]: the rest of the connection can't be read.
-    pub fn read(&mut self, bytes: &[u8]) -> Result<(usize, bool), ProtocolError> {
+    /// [`RespError`]: the rest of the connection can't be read.
+    pub fn read(&mut self, bytes: &[u8]) -> Result<(usize, bool), RespError> {
         self.read_values(bytes, |_, _| {})
     }
 
@@ -74,8 +74,8 @@ impl Replies {
         &mut self,
         bytes: &[u8],
         mut begins: impl FnMut(usize, usize),
-    ) -> Result<(usize, bool), ProtocolError> {
-        if self.open.is_empty() && self.state == State::Type {
+    ) -> Result<(usize, bool), RespError> {
+        if self.open.is_empty() && self.state == ReplyParserState::Type {
             self.frame.head.clear();
             self.frame.integer = None;
             self.frame.is_broken_off = false;
@@ -84,25 +84,31 @@ impl Replies {
         while at < bytes.len() {
             let there = &bytes[at..];
             let (taken, ended) = match self.state {
-                State::Type if (self.open.last() == Some(&Open::Pieces)) != (there[0] == b';') => {
-                    return Err(ProtocolError::Reply);
+                ReplyParserState::Type
+                    if (self.open.last() == Some(&OpenAggregate::Pieces)) != (there[0] == b';') =>
+                {
+                    return Err(RespError::Reply);
                 }
-                State::Type => {
+                ReplyParserState::Type => {
                     begins(at, self.open.len());
                     self.line.clear();
                     self.cr = false;
-                    self.state = State::Line(there[0]);
+                    self.state = ReplyParserState::Line(there[0]);
                     (1, false)
                 }
-                State::Line(kind) => self.read_line(kind, there)?,
-                State::Text(left) => {
+                ReplyParserState::Line(kind) => self.read_line(kind, there)?,
+                ReplyParserState::Text(left) => {
                     let taken = there.len().min(usize::try_from(left).unwrap_or(usize::MAX));
                     let left = left - taken as u64;
-                    self.state = if left == 0 { State::Type } else { State::Text(left) };
+                    self.state = if left == 0 {
+                        ReplyParserState::Type
+                    } else {
+                        ReplyParserState::Text(left)
+                    };
                     (taken, left == 0)
                 }
             };
-            self.note(&there[..taken]);
+            self.keep_head(&there[..taken]);
             at += taken;
             if ended && self.close()? {
                 return Ok((at, true));
@@ -113,24 +119,24 @@ impl Replies {
 
     /// The reply that ended last.
     #[must_use]
-    pub fn frame(&self) -> &Frame {
+    pub fn frame(&self) -> &ReplySummary {
         &self.frame
     }
 
     /// Whether no byte of another reply has come.
     #[must_use]
     pub fn is_between(&self) -> bool {
-        self.open.is_empty() && self.state == State::Type && self.asides.is_empty()
+        self.open.is_empty() && self.state == ReplyParserState::Type && self.asides.is_empty()
     }
 
     /// Keeps the bytes if they are among the first of the reply.
-    fn note(&mut self, bytes: &[u8]) {
+    fn keep_head(&mut self, bytes: &[u8]) {
         let room = HEAD_BYTES_MAX - self.frame.head.len();
         self.frame.head.extend_from_slice(&bytes[..bytes.len().min(room)]);
     }
 
     /// Reads on in a line. Gives how many bytes belong to the line, and whether a value ends with them.
-    fn read_line(&mut self, kind: u8, bytes: &[u8]) -> Result<(usize, bool), ProtocolError> {
+    fn read_line(&mut self, kind: u8, bytes: &[u8]) -> Result<(usize, bool), RespError> {
         let end = memchr::memchr(b'\n', bytes);
         let taken = end.map_or(bytes.len(), |end| end + 1);
         let text = &bytes[..end.unwrap_or(taken)];
@@ -147,11 +153,11 @@ impl Replies {
             return Ok((taken, false));
         }
         if !self.cr {
-            return Err(ProtocolError::LineEnd);
+            return Err(RespError::LineEnd);
         }
-        self.state = State::Type;
+        self.state = ReplyParserState::Type;
         if matches!(kind, b'+' | b'-' | b'_' | b',' | b'#' | b'(') {
-            self.frame.is_broken_off |= kind == b'-' && Frame::breaks_off(&self.line);
+            self.frame.is_broken_off |= kind == b'-' && ReplySummary::breaks_off(&self.line);
             return Ok((taken, true));
         }
         // A push inside of a reply is no element of it. A push between two replies is read like a reply.
@@ -160,9 +166,9 @@ impl Replies {
         }
         let ended = match &self.line[..self.line.len() - 1] {
             b"?" => self.begin_streamed(kind)?,
-            b"" if kind == b'.' => self.leave(Open::Streamed)?,
+            b"" if kind == b'.' => self.leave(OpenAggregate::Streamed)?,
             line => {
-                let value = number(line).ok_or(ProtocolError::Reply)?;
+                let value = number(line).ok_or(RespError::Reply)?;
                 self.begin_counted(kind, value)?
             }
         };
@@ -170,83 +176,83 @@ impl Replies {
     }
 
     /// Begins a value whose line holds this number. True if the value ends with its line.
-    fn begin_counted(&mut self, kind: u8, value: i64) -> Result<bool, ProtocolError> {
+    fn begin_counted(&mut self, kind: u8, value: i64) -> Result<bool, RespError> {
         match (kind, value) {
             (b':', value) => {
                 self.frame.integer = Some(value);
                 Ok(true)
             }
             (b'$' | b'*', -1) => Ok(true),
-            (b';', 0) => self.leave(Open::Pieces),
+            (b';', 0) => self.leave(OpenAggregate::Pieces),
             (b'$' | b'=' | b'!' | b';', 0..) => {
-                self.state = State::Text(value as u64 + 2);
+                self.state = ReplyParserState::Text(value as u64 + 2);
                 Ok(false)
             }
             (b'*' | b'~' | b'>', 0..) => self.enter_counted(value as u64),
             (b'%' | b'|', 0..) => self.enter_counted(value as u64 * 2),
-            _ => Err(ProtocolError::Reply),
+            _ => Err(RespError::Reply),
         }
     }
 
     /// Begins a value without a length. Version 3 has such values; no server sends them so far.
-    fn begin_streamed(&mut self, kind: u8) -> Result<bool, ProtocolError> {
+    fn begin_streamed(&mut self, kind: u8) -> Result<bool, RespError> {
         match kind {
-            b'$' => self.enter(Open::Pieces),
-            b'*' | b'~' | b'>' | b'%' | b'|' => self.enter(Open::Streamed),
-            _ => Err(ProtocolError::Reply),
+            b'$' => self.enter(OpenAggregate::Pieces),
+            b'*' | b'~' | b'>' | b'%' | b'|' => self.enter(OpenAggregate::Streamed),
+            _ => Err(RespError::Reply),
         }
     }
 
     /// Goes into a value with this many elements. True if it has none, and so has ended.
-    fn enter_counted(&mut self, elements: u64) -> Result<bool, ProtocolError> {
+    fn enter_counted(&mut self, elements: u64) -> Result<bool, RespError> {
         match elements {
             0 => Ok(true),
-            elements => self.enter(Open::Elements(elements)),
+            elements => self.enter(OpenAggregate::Elements(elements)),
         }
     }
 
-    fn enter(&mut self, open: Open) -> Result<bool, ProtocolError> {
+    fn enter(&mut self, open: OpenAggregate) -> Result<bool, RespError> {
         if self.open.len() == DEPTH_MAX {
-            return Err(ProtocolError::Reply);
+            return Err(RespError::Reply);
         }
         self.open.push(open);
         Ok(false)
     }
 
     /// Ends a value without a length. The innermost open value must be such a one.
-    fn leave(&mut self, open: Open) -> Result<bool, ProtocolError> {
+    fn leave(&mut self, open: OpenAggregate) -> Result<bool, RespError> {
         match self.open.pop() == Some(open) {
             true => Ok(true),
-            false => Err(ProtocolError::Reply),
+            false => Err(RespError::Reply),
         }
     }
 
     /// Notes that a value has ended, and so perhaps the values around it. True if the whole reply has ended.
-    fn close(&mut self) -> Result<bool, ProtocolError> {
+    fn close(&mut self) -> Result<bool, RespError> {
         loop {
             if self.asides.last() == Some(&self.open.len()) {
                 // The element is still to come.
                 self.asides.pop();
                 if self.open.is_empty() {
-                    self.frame = Frame::default();
+                    self.frame = ReplySummary::default();
                 }
                 return Ok(false);
             }
             match self.open.last_mut() {
                 None => return Ok(true),
-                Some(Open::Elements(1)) => self.open.pop(),
-                Some(Open::Elements(left)) => {
+                Some(OpenAggregate::Elements(1)) => self.open.pop(),
+                Some(OpenAggregate::Elements(left)) => {
                     *left -= 1;
                     return Ok(false);
                 }
-                Some(Open::Streamed | Open::Pieces) => return Ok(false),
+                Some(OpenAggregate::Streamed | OpenAggregate::Pieces) => return Ok(false),
             };
         }
     }
 }
 
 /// The fast path for short replies: the length of the reply at the start of `bytes`, if it is whole and is
-/// one line or one text. All other replies, and malformed ones, are for [`Replies`].
+/// one line or one text. All other replies, and malformed ones, are for [`ReplyParser`].
 #[inline]
 #[must_use]
 pub fn short_reply(bytes: &[u8]) -> Option<usize> {
@@ -261,7 +267,7 @@ pub fn short_reply(bytes: &[u8]) -> Option<usize> {
             (behind + text <= bytes.len()).then_some(behind + text)
         }
         b':' | b'$' => {
-            let (text, behind) = number_line(bytes, ProtocolError::Reply).ok()??;
+            let (text, behind) = number_line(bytes, RespError::Reply).ok()??;
             let end = match (bytes[0], number(text)?) {
                 (b':', _) | (_, -1) => behind,
                 (_, length) => behind
@@ -274,7 +280,7 @@ pub fn short_reply(bytes: &[u8]) -> Option<usize> {
     }
 }
 
-impl Frame {
+impl ReplySummary {
     /// Its type.
     #[must_use]
     pub fn kind(&self) -> u8 {

@@ -1,12 +1,12 @@
 //! Commands as they come from a client: arrays of bulk strings, or lines.
 //!
 //! A command that fits the buffer is read whole. A command with a value that is too large for the buffer is
-//! read as far as it has come ([`Requests::known`]), and then followed to its end without being kept
-//! ([`Requests::pass`]).
+//! read as far as it has come ([`CommandParser::known`]), and then followed to its end without being kept
+//! ([`CommandParser::pass`]).
 
 use std::ops::Range;
 
-use super::{ProtocolError, inline, number, number_line, plain_line};
+use super::{RespError, inline, number, number_line, plain_line};
 
 /// Words that a command may have. This is the limit that Redis had for most of its life.
 pub const WORDS_MAX: usize = 1024 * 1024;
@@ -17,8 +17,8 @@ const INLINE_BYTES_MAX: usize = 64 * 1024;
 
 /// Reads the commands of one connection, one after the other.
 #[derive(Debug, Default)]
-pub struct Requests {
-    state: State,
+pub struct CommandParser {
+    state: CommandParserState,
     /// How many words the current command has.
     count: usize,
     /// Where the words stand that have come: counted from the command's first byte, or for a line in `typed`.
@@ -30,7 +30,7 @@ pub struct Requests {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum State {
+enum CommandParserState {
     /// Nothing of a command has been read, or it has been read whole.
     #[default]
     Start,
@@ -47,97 +47,97 @@ enum State {
 
 /// What the buffer holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Read {
+pub enum CommandStatus {
     /// Not all of a command yet.
     More,
     /// An empty command of this many bytes.
     Nothing(usize),
-    /// A command of this many bytes. [`Requests::words`] gives its words.
+    /// A command of this many bytes. [`CommandParser::words`] gives its words.
     Command(usize),
 }
 
 /// What is known of a command that is not whole yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Known {
+pub struct PartialCommand {
     /// How many words it has.
     pub count: usize,
     /// How many of them have come.
     pub come: usize,
 }
 
-/// What [`Requests::pass`] has found.
+/// What [`CommandParser::pass`] has found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Passed {
+pub struct PassProgress {
     /// How many bytes of the buffer belong to the command.
     pub len: usize,
     /// The command's last byte is among them.
     pub ends: bool,
 }
 
-impl Requests {
+impl CommandParser {
     /// Looks for a command at the start of `buf`. Until the command is whole, each call must bring the same
     /// bytes again, with new ones behind them.
     ///
     /// # Errors
-    /// [`ProtocolError`]: the rest of the connection can't be read.
-    pub fn read(&mut self, buf: &[u8]) -> Result<Read, ProtocolError> {
+    /// [`RespError`]: the rest of the connection can't be read.
+    pub fn read(&mut self, buf: &[u8]) -> Result<CommandStatus, RespError> {
         loop {
             match self.state {
-                State::Start => {
+                CommandParserState::Start => {
                     if let Some(len) = self.read_usual(buf) {
-                        return Ok(Read::Command(len));
+                        return Ok(CommandStatus::Command(len));
                     }
                     self.words.clear();
                     (self.at, self.count) = (0, 0);
                     match buf.first() {
-                        None => return Ok(Read::More),
+                        None => return Ok(CommandStatus::More),
                         Some(b'*') => {
-                            let Some((text, behind)) = number_line(buf, ProtocolError::Count)? else {
-                                return Ok(Read::More);
+                            let Some((text, behind)) = number_line(buf, RespError::Count)? else {
+                                return Ok(CommandStatus::More);
                             };
                             match number(text) {
-                                Some(..=0) => return Ok(Read::Nothing(behind)),
+                                Some(..=0) => return Ok(CommandStatus::Nothing(behind)),
                                 Some(count @ 1..) if count <= WORDS_MAX as i64 => {
                                     self.count = count as usize;
                                     self.at = behind;
-                                    self.state = State::Length;
+                                    self.state = CommandParserState::Length;
                                 }
-                                _ => return Err(ProtocolError::Count),
+                                _ => return Err(RespError::Count),
                             }
                         }
-                        Some(_) => self.state = State::Line,
+                        Some(_) => self.state = CommandParserState::Line,
                     }
                 }
-                State::Line => return self.read_line(buf),
-                State::Length => match length(&buf[self.at..])? {
+                CommandParserState::Line => return self.read_line(buf),
+                CommandParserState::Length => match length(&buf[self.at..])? {
                     Some((length, behind)) => {
                         self.at += behind;
-                        self.state = State::Word(length);
+                        self.state = CommandParserState::Word(length);
                     }
-                    None => return Ok(Read::More),
+                    None => return Ok(CommandStatus::More),
                 },
-                State::Word(length) => {
+                CommandParserState::Word(length) => {
                     // Bounded by BULK_BYTES_MAX.
                     let end = self.at + length as usize;
                     match buf.get(end..end + 2) {
-                        None => return Ok(Read::More),
+                        None => return Ok(CommandStatus::More),
                         Some(b"\r\n") => {}
-                        Some(_) => return Err(ProtocolError::LineEnd),
+                        Some(_) => return Err(RespError::LineEnd),
                     }
                     self.words.push(self.at..end);
                     self.at = end + 2;
                     if self.words.len() == self.count {
-                        self.state = State::Start;
-                        return Ok(Read::Command(self.at));
+                        self.state = CommandParserState::Start;
+                        return Ok(CommandStatus::Command(self.at));
                     }
-                    self.state = State::Length;
+                    self.state = CommandParserState::Length;
                 }
-                State::Passing { .. } => return Ok(Read::More),
+                CommandParserState::Passing { .. } => return Ok(CommandStatus::More),
             }
         }
     }
 
-    /// The fast path for an array that is whole. `None` for all other commands: [`Requests::read`] starts
+    /// The fast path for an array that is whole. `None` for all other commands: [`CommandParser::read`] starts
     /// anew with them.
     fn read_usual(&mut self, buf: &[u8]) -> Option<usize> {
         let (count, mut rest) = array_head(buf)?;
@@ -151,17 +151,18 @@ impl Requests {
         Some(self.at)
     }
 
-    /// The length of the array that [`Requests::read`] would find whole, what `know` says about its first word, and its second
+    /// The length of the array that [`CommandParser::read`] would find whole, what `classify` says about its first word, and its second
     /// word. `None` proves nothing.
     #[inline(always)] // each command of a pipeline comes here
-    pub(crate) fn glance<'b, T>(
+    pub(crate) fn peek_command<'b, T>(
         &self,
         buf: &'b [u8],
-        know: impl FnOnce(&'b [u8]) -> Option<T>,
+        classify: impl FnOnce(&'b [u8]) -> Option<T>,
     ) -> Option<(usize, T, &'b [u8])> {
-        let (count, mut rest) = array_head(buf).filter(|_| matches!(self.state, State::Start))?;
+        let (count, mut rest) =
+            array_head(buf).filter(|_| matches!(self.state, CommandParserState::Start))?;
         let further = count.checked_sub(2)?;
-        let known = know(take_word(&mut rest)?)?;
+        let known = classify(take_word(&mut rest)?)?;
         let second = take_word(&mut rest)?;
         for _ in 0..further {
             take_word(&mut rest)?;
@@ -169,47 +170,47 @@ impl Requests {
         Some((buf.len() - rest.len(), known, second))
     }
 
-    fn read_line(&mut self, buf: &[u8]) -> Result<Read, ProtocolError> {
+    fn read_line(&mut self, buf: &[u8]) -> Result<CommandStatus, RespError> {
         let Some(found) = memchr::memchr(b'\n', &buf[self.at..]) else {
             self.at = buf.len();
             return match buf.len() {
-                0..=INLINE_BYTES_MAX => Ok(Read::More),
-                _ => Err(ProtocolError::LongInline),
+                0..=INLINE_BYTES_MAX => Ok(CommandStatus::More),
+                _ => Err(RespError::LongInline),
             };
         };
         let end = self.at + found;
         if end > INLINE_BYTES_MAX {
-            return Err(ProtocolError::LongInline);
+            return Err(RespError::LongInline);
         }
         let line = buf[..end].strip_suffix(b"\r").unwrap_or(&buf[..end]);
         if memchr::memchr(0, line).is_some() {
-            return Err(ProtocolError::Zero);
+            return Err(RespError::Zero);
         }
         self.typed.clear();
         inline::split(line, &mut self.typed, &mut self.words)?;
-        (self.state, self.count, self.at) = (State::Start, self.words.len(), 0);
+        (self.state, self.count, self.at) = (CommandParserState::Start, self.words.len(), 0);
         match self.words.first() {
-            None => Ok(Read::Nothing(end + 1)),
-            Some(first) if is_http(&self.typed[first.clone()]) => Err(ProtocolError::Http),
-            Some(_) => Ok(Read::Command(end + 1)),
+            None => Ok(CommandStatus::Nothing(end + 1)),
+            Some(first) if is_http(&self.typed[first.clone()]) => Err(RespError::Http),
+            Some(_) => Ok(CommandStatus::Command(end + 1)),
         }
     }
 
-    /// The words of the command that [`Requests::read`] has found, or those that have come of a command that
+    /// The words of the command that [`CommandParser::read`] has found, or those that have come of a command that
     /// is not whole. `buf` is the buffer that `read` was called with last.
     pub fn words<'b>(&'b self, buf: &'b [u8]) -> impl ExactSizeIterator<Item = &'b [u8]> + Clone {
         let text = if self.is_line() { &self.typed[..] } else { buf };
         self.words.iter().map(|place| &text[place.clone()])
     }
 
-    /// One of [`Requests::words`].
+    /// One of [`CommandParser::words`].
     #[must_use]
     pub fn word<'b>(&'b self, buf: &'b [u8], index: usize) -> Option<&'b [u8]> {
         let text = if self.is_line() { &self.typed[..] } else { buf };
         self.words.get(index).map(|place| &text[place.clone()])
     }
 
-    /// All that has come behind one of [`Requests::words`], in a command that has `len` bytes so far.
+    /// All that has come behind one of [`CommandParser::words`], in a command that has `len` bytes so far.
     pub(crate) fn behind<'b>(&'b self, buf: &'b [u8], len: usize, index: usize) -> Option<&'b [u8]> {
         let text = if self.is_line() {
             &self.typed[..]
@@ -228,32 +229,36 @@ impl Requests {
 
     /// What is known of an array that is not whole yet; `None` before its first line is.
     #[must_use]
-    pub fn known(&self) -> Option<Known> {
-        matches!(self.state, State::Length | State::Word(_)).then_some(Known {
+    pub fn known(&self) -> Option<PartialCommand> {
+        matches!(
+            self.state,
+            CommandParserState::Length | CommandParserState::Word(_)
+        )
+        .then_some(PartialCommand {
             count: self.count,
             come: self.words.len(),
         })
     }
 
-    /// Whether a command is being followed by [`Requests::pass`].
+    /// Whether a command is being followed by [`CommandParser::pass`].
     #[must_use]
     pub fn is_passing(&self) -> bool {
-        matches!(self.state, State::Passing { .. })
+        matches!(self.state, CommandParserState::Passing { .. })
     }
 
-    /// Follows a command that is [known](Requests::known) in part, without keeping it. The first call gets
+    /// Follows a command that is [known](CommandParser::known) in part, without keeping it. The first call gets
     /// the buffer that `read` got last. Each later call gets the bytes behind those that earlier calls have
     /// passed.
     ///
     /// # Errors
-    /// [`ProtocolError`]: the command is malformed.
-    pub fn pass(&mut self, buf: &[u8]) -> Result<Passed, ProtocolError> {
+    /// [`RespError`]: the command is malformed.
+    pub fn pass(&mut self, buf: &[u8]) -> Result<PassProgress, RespError> {
         let (mut at, mut bytes, mut words) = match self.state {
-            State::Passing { bytes, words } => (0, bytes, words),
-            State::Word(length) => (self.at, length + 2, self.count - self.words.len() - 1),
-            State::Length => (self.at, 0, self.count - self.words.len()),
-            State::Start | State::Line => {
-                return Ok(Passed { len: 0, ends: false });
+            CommandParserState::Passing { bytes, words } => (0, bytes, words),
+            CommandParserState::Word(length) => (self.at, length + 2, self.count - self.words.len() - 1),
+            CommandParserState::Length => (self.at, 0, self.count - self.words.len()),
+            CommandParserState::Start | CommandParserState::Line => {
+                return Ok(PassProgress { len: 0, ends: false });
             }
         };
         loop {
@@ -272,12 +277,12 @@ impl Requests {
                 break;
             }
             if words == 0 {
-                self.state = State::Start;
-                return Ok(Passed { len: at, ends: true });
+                self.state = CommandParserState::Start;
+                return Ok(PassProgress { len: at, ends: true });
             }
         }
-        self.state = State::Passing { bytes, words };
-        Ok(Passed { len: at, ends: false })
+        self.state = CommandParserState::Passing { bytes, words };
+        Ok(PassProgress { len: at, ends: false })
     }
 }
 
@@ -298,31 +303,31 @@ fn take_word<'b>(bytes: &mut &'b [u8]) -> Option<&'b [u8]> {
 }
 
 /// The length of a word, at the start of `bytes`.
-fn length(bytes: &[u8]) -> Result<Option<(u64, usize)>, ProtocolError> {
+fn length(bytes: &[u8]) -> Result<Option<(u64, usize)>, RespError> {
     match bytes.first() {
         None => return Ok(None),
         Some(b'$') => {}
-        Some(other) => return Err(ProtocolError::NoBulk(*other)),
+        Some(other) => return Err(RespError::NoBulk(*other)),
     }
-    let Some((text, behind)) = number_line(bytes, ProtocolError::Length)? else {
+    let Some((text, behind)) = number_line(bytes, RespError::Length)? else {
         return Ok(None);
     };
     let length = number(text).and_then(|length| u64::try_from(length).ok());
     match length.filter(|length| *length <= BULK_BYTES_MAX) {
         Some(length) => Ok(Some((length, behind))),
-        None => Err(ProtocolError::Length),
+        None => Err(RespError::Length),
     }
 }
 
 /// Checks the line end behind a word, as far as it is in `next`. Before `next`, `left` bytes of the word and
 /// its line end were to come.
-fn check_end(next: &[u8], left: u64) -> Result<(), ProtocolError> {
+fn check_end(next: &[u8], left: u64) -> Result<(), RespError> {
     let text = usize::try_from(left - 2.min(left)).unwrap_or(usize::MAX);
     let end = next.get(text..).unwrap_or_default();
     let wanted = &b"\r\n"[2 - left.min(2) as usize..];
     match wanted.starts_with(end) {
         true => Ok(()),
-        false => Err(ProtocolError::LineEnd),
+        false => Err(RespError::LineEnd),
     }
 }
 

@@ -1,24 +1,26 @@
 //! The codec against what Redis does, in one piece and in every two.
 
-use super::{ProtocolError, Read, Replies, Requests, Value, short_reply, write_command, write_error};
+use super::{
+    CommandParser, CommandStatus, ReplyParser, RespError, RespValue, short_reply, write_command, write_error,
+};
 
 /// What reading some bytes gave: the commands, and how it ended.
-type Commands = (Vec<Vec<Vec<u8>>>, Option<ProtocolError>);
+type Commands = (Vec<Vec<Vec<u8>>>, Option<RespError>);
 
 fn commands_of(pieces: &[&[u8]]) -> Commands {
-    let (mut requests, mut buf, mut found) = (Requests::default(), Vec::new(), Vec::new());
+    let (mut requests, mut buf, mut found) = (CommandParser::default(), Vec::new(), Vec::new());
     for piece in pieces {
         buf.extend_from_slice(piece);
         loop {
-            let (glanced, read) = (requests.glance(&buf, Some), requests.read(&buf));
+            let (glanced, read) = (requests.peek_command(&buf, Some), requests.read(&buf));
             if let Some((len, first, second)) = glanced {
-                assert_eq!(read, Ok(Read::Command(len)));
+                assert_eq!(read, Ok(CommandStatus::Command(len)));
                 assert!(requests.words(&buf).take(2).eq([first, second]));
             }
             match read {
-                Ok(Read::More) => break,
-                Ok(Read::Nothing(len)) => drop(buf.drain(..len)),
-                Ok(Read::Command(len)) => {
+                Ok(CommandStatus::More) => break,
+                Ok(CommandStatus::Nothing(len)) => drop(buf.drain(..len)),
+                Ok(CommandStatus::Command(len)) => {
                     found.push(requests.words(&buf).map(<[u8]>::to_vec).collect());
                     buf.drain(..len);
                 }
@@ -75,7 +77,7 @@ fn a_typed_command_is_split_as_redis_splits_it() {
         let (found, error) = in_every_two(format!("{}\n", line.trim_end()).as_bytes());
         match expected {
             Some(expected) => assert_eq!((found, error), (vec![expected], None), "{line}"),
-            None => assert_eq!((found, error), (vec![], Some(ProtocolError::Quotes)), "{line}"),
+            None => assert_eq!((found, error), (vec![], Some(RespError::Quotes)), "{line}"),
         }
     }
 }
@@ -83,25 +85,22 @@ fn a_typed_command_is_split_as_redis_splits_it() {
 #[test]
 fn what_could_be_read_otherwise_is_no_command() {
     for (bytes, error) in [
-        (&b"*x\r\n"[..], ProtocolError::Count),
-        (b"*01\r\n", ProtocolError::Count),
-        (b"*1048577\r\n", ProtocolError::Count),
-        (
-            b"*99999999999999999999999999999999999999\r\n",
-            ProtocolError::Count,
-        ),
-        (b"*1\r\n+PING\r\n", ProtocolError::NoBulk(b'+')),
-        (b"*1\r\n$-1\r\n", ProtocolError::Length),
-        (b"*1\r\n$536870913\r\n", ProtocolError::Length),
-        (b"*1\r\n$4\rxPING\r\n", ProtocolError::LineEnd),
-        (b"*1\r\n$4\r\nPINGxx", ProtocolError::LineEnd),
-        (b"*1\n$4\r\nPING\r\n", ProtocolError::Count),
-        (b"POST / HTTP/1.1\r\n", ProtocolError::Http),
-        (b"host: x\r\n", ProtocolError::Http),
-        (b"SET a\0 b\r\n", ProtocolError::Zero),
+        (&b"*x\r\n"[..], RespError::Count),
+        (b"*01\r\n", RespError::Count),
+        (b"*1048577\r\n", RespError::Count),
+        (b"*99999999999999999999999999999999999999\r\n", RespError::Count),
+        (b"*1\r\n+PING\r\n", RespError::NoBulk(b'+')),
+        (b"*1\r\n$-1\r\n", RespError::Length),
+        (b"*1\r\n$536870913\r\n", RespError::Length),
+        (b"*1\r\n$4\rxPING\r\n", RespError::LineEnd),
+        (b"*1\r\n$4\r\nPINGxx", RespError::LineEnd),
+        (b"*1\n$4\r\nPING\r\n", RespError::Count),
+        (b"POST / HTTP/1.1\r\n", RespError::Http),
+        (b"host: x\r\n", RespError::Http),
+        (b"SET a\0 b\r\n", RespError::Zero),
     ] {
         let (found, found_error) = in_every_two(bytes);
-        if error == ProtocolError::Count && found_error == Some(ProtocolError::LineEnd) {
+        if error == RespError::Count && found_error == Some(RespError::LineEnd) {
             continue;
         }
         assert_eq!(
@@ -112,7 +111,7 @@ fn what_could_be_read_otherwise_is_no_command() {
         );
     }
     let long = vec![b'x'; 64 * 1024 + 2];
-    assert_eq!(commands_of(&[&long]).1, Some(ProtocolError::LongInline));
+    assert_eq!(commands_of(&[&long]).1, Some(RespError::LongInline));
 }
 
 #[test]
@@ -126,8 +125,8 @@ fn a_large_value_is_followed_to_its_end_without_being_kept() {
     bytes.extend_from_slice(b"PING\r\n");
     for held in 24..end {
         for step in [1, 7, 500] {
-            let mut requests = Requests::default();
-            assert_eq!(requests.read(&bytes[..held]), Ok(Read::More), "{held}");
+            let mut requests = CommandParser::default();
+            assert_eq!(requests.read(&bytes[..held]), Ok(CommandStatus::More), "{held}");
             let known = requests.known().expect("the first words have come");
             assert!(known.count == 5 && known.come >= 2);
             let mut at = 0;
@@ -142,7 +141,7 @@ fn a_large_value_is_followed_to_its_end_without_being_kept() {
                 come = (come + step).min(bytes.len());
             }
             assert_eq!(at, end);
-            assert_eq!(requests.read(&bytes[at..]), Ok(Read::Command(6)));
+            assert_eq!(requests.read(&bytes[at..]), Ok(CommandStatus::Command(6)));
         }
     }
 }
@@ -151,13 +150,13 @@ fn a_large_value_is_followed_to_its_end_without_being_kept() {
 fn a_followed_value_must_end_where_it_says() {
     let bytes = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$4\r\nabcdeX\r\n";
     for held in 24..bytes.len() {
-        let mut requests = Requests::default();
+        let mut requests = CommandParser::default();
         if requests.read(&bytes[..held]).is_err() {
             continue;
         }
         let first = requests.pass(&bytes[..held]);
         let error = first.and_then(|passed| requests.pass(&bytes[passed.len..]));
-        assert_eq!(error, Err(ProtocolError::LineEnd), "{held}");
+        assert_eq!(error, Err(RespError::LineEnd), "{held}");
     }
 }
 
@@ -165,8 +164,8 @@ fn a_followed_value_must_end_where_it_says() {
 type Reply = (usize, u8, Option<Vec<u8>>);
 
 /// The replies in some bytes.
-fn replies_of(pieces: &[&[u8]]) -> Result<Vec<Reply>, ProtocolError> {
-    let (mut replies, mut place, mut found) = (Replies::default(), 0, Vec::new());
+fn replies_of(pieces: &[&[u8]]) -> Result<Vec<Reply>, RespError> {
+    let (mut replies, mut place, mut found) = (ReplyParser::default(), 0, Vec::new());
     for piece in pieces {
         let mut rest = *piece;
         while !rest.is_empty() {
@@ -253,7 +252,7 @@ fn each_reply_of_either_version_ends_where_it_ends() {
 fn a_message_and_a_confirmation_are_told_by_their_first_word() {
     let found = replies_of(&[b"*3\r\n$12\r\npunsubscribe\r\n$-1\r\n:0\r\n"]).unwrap();
     assert_eq!(found[0].2.as_deref(), Some(&b"punsubscribe"[..]));
-    let mut replies = Replies::default();
+    let mut replies = ReplyParser::default();
     let _read = replies
         .read(b"*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:7\r\n")
         .unwrap();
@@ -283,14 +282,15 @@ fn what_is_no_reply_is_an_error() {
         assert!(replies_of(&[bytes]).is_err(), "{}", bytes.escape_ascii());
     }
     let deep = b"*1\r\n".repeat(20_000);
-    assert_eq!(replies_of(&[&deep]), Err(ProtocolError::Reply));
+    assert_eq!(replies_of(&[&deep]), Err(RespError::Reply));
 }
 
 #[test]
 fn values_are_read_back_and_their_keys_found() {
-    let read = Value::read(b"%2\r\n+flags\r\n*2\r\n+RO\r\n$6\r\naccess\r\n$5\r\nindex\r\n:-2\r\n").unwrap();
-    assert_eq!(read.get(b"index").and_then(Value::integer), Some(-2));
-    let flags = read.get(b"FLAGS").map(Value::list).unwrap_or_default();
+    let read =
+        RespValue::read(b"%2\r\n+flags\r\n*2\r\n+RO\r\n$6\r\naccess\r\n$5\r\nindex\r\n:-2\r\n").unwrap();
+    assert_eq!(read.get(b"index").and_then(RespValue::integer), Some(-2));
+    let flags = read.get(b"FLAGS").map(RespValue::list).unwrap_or_default();
     assert_eq!(flags[1].text(), Some(&b"access"[..]));
     for bad in [
         &b""[..],
@@ -299,7 +299,7 @@ fn values_are_read_back_and_their_keys_found() {
         b"*9999999\r\n",
         b"?\r\n",
     ] {
-        assert!(Value::read(bad).is_err(), "{}", bad.escape_ascii());
+        assert!(RespValue::read(bad).is_err(), "{}", bad.escape_ascii());
     }
 }
 

@@ -1,10 +1,10 @@
 //! Small replies as values. The gate reads the answers to its own commands with them.
 
-use super::{ProtocolError, number};
+use super::{RespError, number};
 
 /// A reply, whole.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Value {
+pub enum RespValue {
     /// A text of any kind.
     Text(Vec<u8>),
     /// An error.
@@ -12,28 +12,28 @@ pub enum Value {
     /// An integer.
     Integer(i64),
     /// An array, a set, or a push; of a map its keys and values in turn.
-    List(Vec<Value>),
+    List(Vec<RespValue>),
     /// Nothing, or a value of a type that the gate never asks for.
     Null,
 }
 
 const DEPTH_MAX: usize = 32;
 
-impl Value {
+impl RespValue {
     /// Reads the value at the start of `bytes`.
     ///
     /// # Errors
-    /// [`ProtocolError`], also if the value is not whole.
-    pub fn read(bytes: &[u8]) -> Result<Value, ProtocolError> {
+    /// [`RespError`], also if the value is not whole.
+    pub fn read(bytes: &[u8]) -> Result<RespValue, RespError> {
         let mut rest = bytes;
         read(&mut rest, DEPTH_MAX)
     }
 
     /// The elements of a list; none for any other value.
     #[must_use]
-    pub fn list(&self) -> &[Value] {
+    pub fn list(&self) -> &[RespValue] {
         match self {
-            Value::List(elements) => elements,
+            RespValue::List(elements) => elements,
             _ => &[],
         }
     }
@@ -42,7 +42,7 @@ impl Value {
     #[must_use]
     pub fn text(&self) -> Option<&[u8]> {
         match self {
-            Value::Text(text) => Some(text),
+            RespValue::Text(text) => Some(text),
             _ => None,
         }
     }
@@ -54,7 +54,7 @@ impl Value {
 
     /// The code of an error and the text behind it, as far as they are UTF-8.
     pub(crate) fn error(&self) -> Option<(&str, &str)> {
-        let Value::Error(line) = self else { return None };
+        let RespValue::Error(line) = self else { return None };
         let line = line.utf8_chunks().next().map_or("", |chunk| chunk.valid());
         Some(line.split_once(' ').unwrap_or((line, "")))
     }
@@ -68,14 +68,14 @@ impl Value {
     #[must_use]
     pub fn integer(&self) -> Option<i64> {
         match self {
-            Value::Integer(value) => Some(*value),
+            RespValue::Integer(value) => Some(*value),
             _ => None,
         }
     }
 
     /// The value of a key, if this is a map that has the key.
     #[must_use]
-    pub fn get(&self, key: &[u8]) -> Option<&Value> {
+    pub fn get(&self, key: &[u8]) -> Option<&RespValue> {
         let mut pairs = self.list().chunks_exact(2);
         pairs
             .find(|pair| pair[0].text().is_some_and(|text| text.eq_ignore_ascii_case(key)))
@@ -83,57 +83,57 @@ impl Value {
     }
 }
 
-fn read(rest: &mut &[u8], depth: usize) -> Result<Value, ProtocolError> {
+fn read(rest: &mut &[u8], depth: usize) -> Result<RespValue, RespError> {
     let (kind, line) = take_line(rest)?;
     let length = |most: usize| match number(line) {
         Some(-1) => Ok(None),
         Some(n @ 0..) if n as usize <= most => Ok(Some(n as usize)),
-        _ => Err(ProtocolError::Reply),
+        _ => Err(RespError::Reply),
     };
     match kind {
-        b'+' => Ok(Value::Text(line.to_vec())),
-        b'-' => Ok(Value::Error(line.to_vec())),
-        b':' => number(line).map(Value::Integer).ok_or(ProtocolError::Reply),
-        b'_' | b',' | b'#' | b'(' => Ok(Value::Null),
+        b'+' => Ok(RespValue::Text(line.to_vec())),
+        b'-' => Ok(RespValue::Error(line.to_vec())),
+        b':' => number(line).map(RespValue::Integer).ok_or(RespError::Reply),
+        b'_' | b',' | b'#' | b'(' => Ok(RespValue::Null),
         b'$' | b'=' | b'!' => {
             let Some(length) = length(rest.len())? else {
-                return Ok(Value::Null);
+                return Ok(RespValue::Null);
             };
-            let text = rest.get(..length).ok_or(ProtocolError::Reply)?.to_vec();
-            *rest = rest.get(length + 2..).ok_or(ProtocolError::Reply)?;
+            let text = rest.get(..length).ok_or(RespError::Reply)?.to_vec();
+            *rest = rest.get(length + 2..).ok_or(RespError::Reply)?;
             Ok(if kind == b'!' {
-                Value::Error(text)
+                RespValue::Error(text)
             } else {
-                Value::Text(text)
+                RespValue::Text(text)
             })
         }
         b'*' | b'~' | b'>' | b'%' => {
             // Each element has three bytes at least.
             let Some(length) = length(rest.len() / 3)? else {
-                return Ok(Value::Null);
+                return Ok(RespValue::Null);
             };
-            let depth = depth.checked_sub(1).ok_or(ProtocolError::Reply)?;
+            let depth = depth.checked_sub(1).ok_or(RespError::Reply)?;
             let elements = if kind == b'%' { length * 2 } else { length };
             let read = (0..elements).map(|_| read_element(rest, depth));
-            read.collect::<Result<Vec<_>, _>>().map(Value::List)
+            read.collect::<Result<Vec<_>, _>>().map(RespValue::List)
         }
-        _ => Err(ProtocolError::Reply),
+        _ => Err(RespError::Reply),
     }
 }
 
 /// Reads one element. A push may stand before an element and is not counted as one.
-fn read_element(rest: &mut &[u8], depth: usize) -> Result<Value, ProtocolError> {
+fn read_element(rest: &mut &[u8], depth: usize) -> Result<RespValue, RespError> {
     while rest.first() == Some(&b'>') {
         let _passed_over = read(rest, depth)?;
     }
     read(rest, depth)
 }
 
-fn take_line<'b>(rest: &mut &'b [u8]) -> Result<(u8, &'b [u8]), ProtocolError> {
-    let end = memchr::memchr(b'\n', rest).ok_or(ProtocolError::Reply)?;
-    let line = rest[..end].strip_suffix(b"\r").ok_or(ProtocolError::LineEnd)?;
+fn take_line<'b>(rest: &mut &'b [u8]) -> Result<(u8, &'b [u8]), RespError> {
+    let end = memchr::memchr(b'\n', rest).ok_or(RespError::Reply)?;
+    let line = rest[..end].strip_suffix(b"\r").ok_or(RespError::LineEnd)?;
     *rest = &rest[end + 1..];
     line.split_first()
         .map(|(kind, line)| (*kind, line))
-        .ok_or(ProtocolError::Reply)
+        .ok_or(RespError::Reply)
 }

@@ -7,9 +7,11 @@ mod warnings;
 
 use std::net::Ipv4Addr;
 
-use fencegate::decide::rules::redis::{Act, Identity, Key, Notes, RedisRules};
-use fencegate::decide::rules::{Judgement, Request, RuleSet, Scratch, Sender};
-use fencegate::gate::Config;
+use fencegate::decide::rules::redis::{
+    CommandKey, ConnectionTokens, RedisRuleInput, RedisRules, RedisScratch,
+};
+use fencegate::decide::rules::{ClientIdentity, HttpRuleInput, HttpRules, HttpVerdict, RuleScratch};
+use fencegate::gate::GateConfig;
 use fencegate::protocols::{self, http, redis};
 use fencegate::wire::http1::Header;
 
@@ -40,24 +42,24 @@ fn file(protocol: &str, keys: &str, rules: &[&str]) -> String {
 }
 
 /// The configuration and its warnings, or its problems.
-fn parse(text: &str) -> Result<(Config, Vec<String>), String> {
+fn parse(text: &str) -> Result<(GateConfig, Vec<String>), String> {
     let (config, warnings) =
         protocols::parse("f", text, &|_| None).map_err(|problems| problems.to_string())?;
     Ok((config, warnings.iter().map(ToString::to_string).collect()))
 }
 
-fn http_rules(config: &Config) -> &RuleSet {
+fn http_rules(config: &GateConfig) -> &HttpRules {
     let settings = config.listeners[0].settings.as_any();
-    &settings.downcast_ref::<http::Settings>().unwrap().rules
+    &settings.downcast_ref::<http::HttpSettings>().unwrap().rules
 }
 
-fn redis_rules(config: &Config) -> &RedisRules {
+fn redis_rules(config: &GateConfig) -> &RedisRules {
     let settings = config.listeners[0].settings.as_any();
-    &settings.downcast_ref::<redis::Settings>().unwrap().rules
+    &settings.downcast_ref::<redis::RedisSettings>().unwrap().rules
 }
 
 /// The resource of a request with a token, or the reason of its refusal, or `pass`.
-fn judge(rules: &RuleSet, method: &str, target: &str, destination: Option<&str>) -> String {
+fn judge(rules: &HttpRules, method: &str, target: &str, destination: Option<&str>) -> String {
     let fields = [
         Some(("Fencing-Token", "7")),
         destination.map(|path| ("Destination", path)),
@@ -66,31 +68,31 @@ fn judge(rules: &RuleSet, method: &str, target: &str, destination: Option<&str>)
         name,
         value: value.as_bytes(),
     });
-    let request = Request {
+    let request = HttpRuleInput {
         method,
         target,
         host: "store.test",
         fields: &fields.collect::<Vec<_>>(),
-        from: Sender::at(Ipv4Addr::LOCALHOST.into()),
+        from: ClientIdentity::at(Ipv4Addr::LOCALHOST.into()),
     };
-    let mut scratch = Scratch::default();
+    let mut scratch = RuleScratch::default();
     match rules.judge(&request, &mut scratch) {
-        Judgement::Pass { .. } => "pass".into(),
-        Judgement::Refused(denial) => denial.reason.as_str().into(),
-        Judgement::Fenced { .. } => scratch.claims().map(|claim| claim.resource).collect(),
+        HttpVerdict::Pass { .. } => "pass".into(),
+        HttpVerdict::Refused(denial) => denial.reason.as_str().into(),
+        HttpVerdict::Fenced { .. } => scratch.claims().map(|claim| claim.resource).collect(),
     }
 }
 
 /// The resource of a key that is written. `None` if no rule takes it.
 fn resource_of_key(rules: &RedisRules, key: &str) -> Option<String> {
-    let act = Act {
+    let act = RedisRuleInput {
         name: "set",
         write: true,
         undeclared: false,
-        identity: &Identity::default(),
-        from: Sender::at(Ipv4Addr::LOCALHOST.into()),
+        identity: &ConnectionTokens::default(),
+        from: ClientIdentity::at(Ipv4Addr::LOCALHOST.into()),
     };
-    let (name, mut notes) = (key.as_bytes(), Notes::default());
-    rules.judge(&act, [Key { name, write: true }].into_iter(), &mut notes);
+    let (name, mut notes) = (key.as_bytes(), RedisScratch::default());
+    rules.judge(&act, [CommandKey { name, write: true }].into_iter(), &mut notes);
     notes.claims().next().map(|claim| claim.resource.to_owned())
 }

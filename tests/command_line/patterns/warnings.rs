@@ -29,7 +29,7 @@ fn table(text: &str) -> impl Iterator<Item = (&str, &str)> {
 
 /// Asserts that each pattern gets a warning with its cure, and that the cure and the quoted form get none.
 #[track_caller]
-fn assert_cures(protocol: &str, key: &str, cases: &str) {
+fn assert_hints(protocol: &str, key: &str, cases: &str) {
     for (pattern, meant) in table(cases) {
         let rule = matching(key, pattern);
         assert_warns(protocol, &[&rule], &format!("write {meant:?}"));
@@ -42,7 +42,7 @@ fn assert_cures(protocol: &str, key: &str, cases: &str) {
 }
 
 #[test]
-fn a_path_in_the_syntax_of_another_tool_gets_a_warning_with_its_cure() {
+fn a_path_in_the_syntax_of_another_tool_gets_a_warning_with_its_hint() {
     let paths = r"
         /archive/*.csv => /archive/{name}.csv
         /archive/**.csv => /archive/{*rest}.csv
@@ -68,7 +68,7 @@ fn a_path_in_the_syntax_of_another_tool_gets_a_warning_with_its_cure() {
         /a/b | /c/d => /a/b
         /a/b$ => /a/b
         /a/b  => /a/b";
-    assert_cures("http", "path", paths);
+    assert_hints("http", "path", paths);
     assert_warns(
         "http",
         &[&matching("path", "/a/*.csv")],
@@ -77,7 +77,7 @@ fn a_path_in_the_syntax_of_another_tool_gets_a_warning_with_its_cure() {
 }
 
 #[test]
-fn a_key_in_the_syntax_of_another_tool_gets_a_warning_with_its_cure() {
+fn a_key_in_the_syntax_of_another_tool_gets_a_warning_with_its_hint() {
     let keys = r"
         order:? => order:{name}
         order:[ab]:* => order:{name}:*
@@ -99,12 +99,12 @@ fn a_key_in_the_syntax_of_another_tool_gets_a_warning_with_its_cure() {
         order: => order:*
         cart:{42}:* => cart:{{42}}:*
         {order}:* => {{order}}:*";
-    assert_cures("redis", "keys", keys);
+    assert_hints("redis", "keys", keys);
     assert_warns("redis", &[&matching("keys", " a:*")], r#"write "a:*""#);
 }
 
 #[test]
-fn a_database_or_a_user_in_the_syntax_of_another_tool_gets_a_warning_with_its_cure() {
+fn a_database_or_a_user_in_the_syntax_of_another_tool_gets_a_warning_with_its_hint() {
     let names = r"
         shop_% => shop_*
         shop_? => shop_*
@@ -118,8 +118,8 @@ fn a_database_or_a_user_in_the_syntax_of_another_tool_gets_a_warning_with_its_cu
         'app'@'%' => app
         app@localhost => app
         all => *";
-    assert_cures("mysql", "database", names);
-    assert_cures("mysql", "user", names);
+    assert_hints("mysql", "database", names);
+    assert_hints("mysql", "user", names);
 }
 
 #[test]
@@ -245,7 +245,7 @@ fn a_denied_folder_gets_a_warning_if_writes_below_it_pass() {
 }
 
 #[test]
-fn a_refused_pattern_is_told_its_cure() {
+fn a_refused_pattern_is_told_its_hint() {
     let http = r#"
         path: '/{a}{b}' => as in {a}-{b}
         path: '/{a}-{*b}' => no other capture

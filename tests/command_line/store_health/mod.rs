@@ -76,7 +76,7 @@ fn only_a_status_that_reports_the_stores_own_failure_counts() {
 }
 
 #[test]
-fn an_http_timeout_counts_once_before_the_answer_and_inside_it() {
+fn an_http_timeout_counts_once_before_the_response_and_inside_it() {
     for pause in ["x-stub-hold", "x-stub-body-hold"] {
         let (_stub, gate) = start_with(Setup::default().upstream("response_timeout: 1s"));
         let read = ask("GET", "/b/k").field("x-stub-answer-size", 10);

@@ -158,12 +158,12 @@ impl Network {
                 let server = TcpStream::connect(("127.0.0.1", server)).unwrap();
                 let ends = || [gate.try_clone().unwrap(), server.try_clone().unwrap()];
                 open.lock().unwrap().push(ends());
-                let ([mut requests, mut to_server], [mut to_gate, mut answers]) = (ends(), ends());
+                let ([mut requests, mut to_server], [mut to_gate, mut responses]) = (ends(), ends());
                 thread::spawn(move || io::copy(&mut requests, &mut to_server));
                 thread::spawn(move || {
-                    let _is_lost = io::copy(&mut answers, &mut to_gate);
+                    let _is_lost = io::copy(&mut responses, &mut to_gate);
                     let _is_closed = to_gate.shutdown(Shutdown::Both);
-                    io::copy(&mut answers, &mut io::sink())
+                    io::copy(&mut responses, &mut io::sink())
                 });
             }
         });

@@ -72,15 +72,15 @@ fn user_without_a_second_connection_is_told(db: &Database) {
 }
 
 #[track_caller]
-fn is_told(gate: &Gate, cure: &str) {
-    gate.wait_for_log(cure);
+fn is_told(gate: &Gate, hint: &str) {
+    gate.wait_for_log(hint);
     assert!(
         api(gate, "status")["listeners"][0]["trouble"]
             .to_string()
-            .contains(cure)
+            .contains(hint)
     );
     assert_eq!(gate.metric("fencegate_upstream_trouble", &[]), 1.0);
-    assert!(checked(gate).contains(cure));
+    assert!(checked(gate).contains(hint));
     assert_eq!(ask("GET", "/readyz?upstreams").send(gate.admin).status, 200);
 }
 

@@ -2,9 +2,9 @@
 //! The result must not depend on how the bytes are split, and the payload's end must wait for the body's end.
 //! A second, simple reading checks the payload, and the reader of HTTP's chunks checks the new chunks.
 
-use fencegate::wire::Malformed;
-use fencegate::wire::aws_chunked::{Checksum, Rewriter};
-use fencegate::wire::http1::{BodyReader, Framing, Piece, trailer_fields};
+use fencegate::wire::MalformedError;
+use fencegate::wire::aws_chunked::{AwsChunkedRewriter, TrailerChecksum};
+use fencegate::wire::http1::{BodyFraming, BodyPiece, BodyReader, trailer_fields};
 
 use super::{Draw, shown};
 
@@ -15,7 +15,7 @@ pub fn check(data: &[u8]) {
         let length = words
             .next()
             .and_then(|word| str::from_utf8(word).ok()?.parse::<u32>().ok());
-        let checksum = words.next().and_then(Checksum::named);
+        let checksum = words.next().and_then(TrailerChecksum::named);
         let _may_be_malformed = check_body(body, length.unwrap_or(0).into(), checksum, &mut draw);
     }
     if draw.one_in(32) {
@@ -27,9 +27,9 @@ pub fn check(data: &[u8]) {
 fn check_body(
     body: &[u8],
     length: u64,
-    checksum: Option<Checksum>,
+    checksum: Option<TrailerChecksum>,
     draw: &mut Draw,
-) -> Result<Vec<u8>, Malformed> {
+) -> Result<Vec<u8>, MalformedError> {
     let whole = rewrite(body, length, checksum, || usize::MAX);
     for piece_max in [1 + body.len() / 1000, 1 + body.len() / 3] {
         let split = rewrite(body, length, checksum, || 1 + draw.below(piece_max));
@@ -38,7 +38,10 @@ fn check_body(
     let (new, early, result) = whole;
     assert!(length == 0 || (unframed(&new[..early], checksum).len() as u64) < length);
     result?;
-    assert_eq!(new.len() as u64, Rewriter::new(length, checksum).new_length());
+    assert_eq!(
+        new.len() as u64,
+        AwsChunkedRewriter::new(length, checksum).new_length()
+    );
     let payload = unframed(&new, checksum);
     assert_eq!(payload.len() as u64, length);
     assert!(Some(&payload) == simply_read(body).as_ref(), "{}", shown(body));
@@ -49,10 +52,10 @@ fn check_body(
 fn rewrite(
     mut body: &[u8],
     length: u64,
-    checksum: Option<Checksum>,
+    checksum: Option<TrailerChecksum>,
     mut piece_len: impl FnMut() -> usize,
-) -> (Vec<u8>, usize, Result<(), Malformed>) {
-    let (mut rewriter, mut new, mut result) = (Rewriter::new(length, checksum), Vec::new(), Ok(()));
+) -> (Vec<u8>, usize, Result<(), MalformedError>) {
+    let (mut rewriter, mut new, mut result) = (AwsChunkedRewriter::new(length, checksum), Vec::new(), Ok(()));
     while !body.is_empty() && result.is_ok() {
         let piece = body.split_off(..piece_len().min(body.len())).unwrap();
         result = rewriter.feed(piece, &mut new);
@@ -63,18 +66,18 @@ fn rewrite(
 }
 
 /// The payload in a new body, or in its start. The checksum must be the only trailer.
-fn unframed(mut new: &[u8], checksum: Option<Checksum>) -> Vec<u8> {
+fn unframed(mut new: &[u8], checksum: Option<TrailerChecksum>) -> Vec<u8> {
     let Some(checksum) = checksum else {
         return new.to_vec();
     };
-    let (mut reader, mut payload) = (BodyReader::new(Framing::Chunked, 256), Vec::new());
+    let (mut reader, mut payload) = (BodyReader::new(BodyFraming::Chunked, 256), Vec::new());
     loop {
         match reader.next(new).unwrap() {
-            Piece::Data { skip, len } => {
+            BodyPiece::Data { skip, len } => {
                 payload.extend_from_slice(&new.split_off(..skip + len).unwrap()[skip..])
             }
-            Piece::NeedMore { .. } => return payload,
-            Piece::End { consumed, trailers } => {
+            BodyPiece::NeedMore { .. } => return payload,
+            BodyPiece::End { consumed, trailers } => {
                 let names: Vec<_> = trailer_fields(&new[trailers]).map(|(name, _)| name).collect();
                 assert_eq!((consumed, names), (new.len(), vec![checksum.name()]));
                 return payload;
@@ -105,7 +108,7 @@ fn line<'a>(bytes: &'a [u8], end: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
 fn check_written(data: &[u8], draw: &mut Draw) {
     let length = (draw.below(3) * 65_536 + draw.below(35)).saturating_sub(17);
     let payload = &[data, b"\r\n"].concat().repeat(length / (data.len() + 2) + 1)[..length];
-    let checksum = Checksum::named(b"x-amz-checksum-crc32").filter(|_| !draw.one_in(4));
+    let checksum = TrailerChecksum::named(b"x-amz-checksum-crc32").filter(|_| !draw.one_in(4));
     let mut body = Vec::new();
     for chunk in payload.chunks(1 + draw.below(length + 1)) {
         body.extend(

@@ -2,7 +2,7 @@
 //! second reader finds the same payload, and the body that is written again ends at the right place.
 
 use fencegate::wire::http1::{
-    BodyError, BodyReader, Framing, Piece, trailer_fields, write_chunk, write_last_chunk,
+    BodyFraming, BodyFramingError, BodyPiece, BodyReader, trailer_fields, write_chunk, write_last_chunk,
 };
 
 use super::{Draw, plain, shown};
@@ -22,11 +22,11 @@ pub struct Body {
 pub enum End {
     Whole,
     More,
-    Bad(BodyError),
+    Bad(BodyFramingError),
 }
 
 /// Reads the body at the start of `bytes`, and checks it.
-pub fn check(framing: Framing, bytes: &[u8], draw: &mut Draw) -> Body {
+pub fn check(framing: BodyFraming, bytes: &[u8], draw: &mut Draw) -> Body {
     let whole = read(framing, bytes, &mut |left| left);
     let pieces = read(framing, bytes, &mut |left| 1 + draw.below(left.min(40)));
     assert_eq!(
@@ -36,10 +36,10 @@ pub fn check(framing: Framing, bytes: &[u8], draw: &mut Draw) -> Body {
         shown(bytes)
     );
     match framing {
-        Framing::None => assert_eq!((whole.consumed, &whole.end), (0, &End::Whole)),
-        Framing::Length(length) => check_length(&whole, length, bytes),
-        Framing::Chunked => check_chunks(&whole, bytes, draw),
-        Framing::UntilClose => {
+        BodyFraming::None => assert_eq!((whole.consumed, &whole.end), (0, &End::Whole)),
+        BodyFraming::Length(length) => check_length(&whole, length, bytes),
+        BodyFraming::Chunked => check_chunks(&whole, bytes, draw),
+        BodyFraming::UntilClose => {
             assert_eq!((&*whole.payload, &whole.end), (bytes, &End::More));
         }
     }
@@ -79,7 +79,7 @@ fn check_chunks(body: &Body, bytes: &[u8], draw: &mut Draw) {
     write_last_chunk(&mut again, &body.trailers);
     let length = again.len();
     again.extend_from_slice(b"GET / HTTP/1.1\r\n\r\n");
-    let back = read(Framing::Chunked, &again, &mut |left| left);
+    let back = read(BodyFraming::Chunked, &again, &mut |left| left);
     assert_eq!(
         back.consumed,
         length,
@@ -125,25 +125,25 @@ fn check_trailers(section: &[u8]) {
 
 /// Gives `bytes` to the reader in pieces, and collects the payload. `piece` gets the number of bytes that are
 /// left, and returns the length of the next piece.
-fn read(framing: Framing, bytes: &[u8], piece: &mut dyn FnMut(usize) -> usize) -> Body {
+fn read(framing: BodyFraming, bytes: &[u8], piece: &mut dyn FnMut(usize) -> usize) -> Body {
     let mut reader = BodyReader::new(framing, TRAILER_BYTES_MAX);
     let (mut payload, mut start, mut fed) = (vec![], 0, 0);
     loop {
         let buf = &bytes[start..fed];
         let (end, trailers, consumed) = match reader.next(buf) {
-            Ok(Piece::Data { skip, len }) => {
+            Ok(BodyPiece::Data { skip, len }) => {
                 assert!(len > 0 && skip + len <= buf.len());
                 payload.extend_from_slice(&buf[skip..skip + len]);
                 start += skip + len;
                 continue;
             }
-            Ok(Piece::NeedMore { skip }) if fed < bytes.len() => {
+            Ok(BodyPiece::NeedMore { skip }) if fed < bytes.len() => {
                 start += skip;
                 fed += piece(bytes.len() - fed);
                 continue;
             }
-            Ok(Piece::NeedMore { skip }) => (End::More, vec![], start + skip),
-            Ok(Piece::End { consumed, trailers }) => {
+            Ok(BodyPiece::NeedMore { skip }) => (End::More, vec![], start + skip),
+            Ok(BodyPiece::End { consumed, trailers }) => {
                 assert!(reader.is_done() && reader.finish().is_ok());
                 assert!(trailers.end <= consumed && consumed <= buf.len());
                 (End::Whole, buf[trailers].to_vec(), start + consumed)

@@ -2,7 +2,8 @@
 //! meaning: the codec, the codec again on its own output, and a simple second reader agree about it.
 
 use fencegate::wire::http1::{
-    Forwarded, Framing, HeaderStorage, RequestHead, Version, find_head_end, parse_request, write_request_head,
+    BodyFraming, ForwardedFields, HeaderStorage, HttpVersion, RequestHead, find_head_end, parse_request,
+    write_request_head,
 };
 
 use super::body::{self, End};
@@ -50,7 +51,7 @@ pub fn found_in_pieces(bytes: &[u8], draw: &mut Draw) -> Option<usize> {
 }
 
 /// Checks a head. Returns how its body ends, or `None` if the codec refuses the head.
-fn check_head(raw: &[u8]) -> Option<Framing> {
+fn check_head(raw: &[u8]) -> Option<BodyFraming> {
     let mut storage = HeaderStorage::new();
     let head = match parse_request(raw, &mut storage) {
         Ok(head) => head,
@@ -61,7 +62,7 @@ fn check_head(raw: &[u8]) -> Option<Framing> {
     };
     let received = read_with_simple_reader(skip_blank_lines(raw));
     check_meaning(&head, &received);
-    let forwarded = Forwarded {
+    let forwarded = ForwardedFields {
         client_ip: "192.0.2.7",
         proto: "https",
         via: "1.1",
@@ -98,10 +99,10 @@ fn check_meaning(head: &RequestHead<'_, '_>, received: &PlainHead) {
     assert!(head.target.starts_with('/') || (head.target == "*" && head.method == "OPTIONS"));
     assert!(!head.method.eq_ignore_ascii_case("connect") && !head.method.eq_ignore_ascii_case("trace"));
     match head.version {
-        Version::V10 => assert_eq!(version, b"HTTP/1.0"),
-        Version::V11 => assert_eq!(version, b"HTTP/1.1"),
+        HttpVersion::V10 => assert_eq!(version, b"HTTP/1.0"),
+        HttpVersion::V11 => assert_eq!(version, b"HTTP/1.1"),
     }
-    if head.version == Version::V11 || !received.all("host").is_empty() {
+    if head.version == HttpVersion::V11 || !received.all("host").is_empty() {
         assert_eq!(received.all("host"), [head.host.as_bytes()]);
     }
     assert_eq!(received.request_body(), Some(framing(head.framing)));
@@ -122,16 +123,16 @@ fn check_meaning(head: &RequestHead<'_, '_>, received: &PlainHead) {
         .any(|word| word == "keep-alive");
     assert_eq!(
         head.keep_alive,
-        !closes && (keeps || head.version == Version::V11)
+        !closes && (keeps || head.version == HttpVersion::V11)
     );
 }
 
-fn framing(framing: Framing) -> Body {
+fn framing(framing: BodyFraming) -> Body {
     match framing {
-        Framing::None => Body::None,
-        Framing::Length(length) => Body::Length(length),
-        Framing::Chunked => Body::Chunked,
-        Framing::UntilClose => panic!("a request's body never ends by closing the connection"),
+        BodyFraming::None => Body::None,
+        BodyFraming::Length(length) => Body::Length(length),
+        BodyFraming::Chunked => Body::Chunked,
+        BodyFraming::UntilClose => panic!("a request's body never ends by closing the connection"),
     }
 }
 
@@ -139,7 +140,7 @@ fn framing(framing: Framing) -> Body {
 fn check_written(
     head: &RequestHead<'_, '_>,
     received: &PlainHead,
-    forwarded: Option<&Forwarded<'_>>,
+    forwarded: Option<&ForwardedFields<'_>>,
     pass_upgrade: bool,
 ) {
     let mut out = vec![];
@@ -185,7 +186,7 @@ fn check_written(
             head.expect_continue
         )
     );
-    assert_eq!((again.version, again.keep_alive), (Version::V11, true));
+    assert_eq!((again.version, again.keep_alive), (HttpVersion::V11, true));
     assert_eq!(
         again.connection_auth,
         head.connection_auth && !received.is_hop_by_hop("authorization")
@@ -213,11 +214,11 @@ fn sent_host<'b>(head: &RequestHead<'_, 'b>) -> &'b str {
 fn expected_fields(
     head: &RequestHead<'_, '_>,
     received: &PlainHead,
-    forwarded: Option<&Forwarded<'_>>,
+    forwarded: Option<&ForwardedFields<'_>>,
     upgrades: bool,
 ) -> Vec<(String, Vec<u8>)> {
     let goes =
-        |name: &str| !(received.is_hop_by_hop(name) || name == "expect" && head.version == Version::V10);
+        |name: &str| !(received.is_hop_by_hop(name) || name == "expect" && head.version == HttpVersion::V10);
     let mut fields: Vec<_> = received
         .fields
         .iter()

@@ -2,7 +2,7 @@
 //! client that knows only RFC 9112 reads the same answer as the codec has written.
 
 use fencegate::wire::http1::{
-    Framing, HeaderStorage, ResponseHead, ResponseOptions, Version, find_head_end, parse_response,
+    BodyFraming, HeaderStorage, HttpVersion, ResponseHead, ResponseOptions, find_head_end, parse_response,
     write_response_head,
 };
 
@@ -12,14 +12,14 @@ use super::plain::{self, Body, PlainHead};
 use super::{Draw, shown};
 
 /// Later answers of the same connection are not checked. Interim answers count too.
-const ANSWERS_MAX: usize = 4;
+const RESPONSES_MAX: usize = 4;
 
 /// The input is everything that a backend sends. It is checked as the answer to each of these methods.
 pub fn check(data: &[u8]) {
     for method in ["GET", "HEAD", "PUT"] {
         let mut draw = Draw::of(data);
         let mut rest = data;
-        for _ in 0..ANSWERS_MAX {
+        for _ in 0..RESPONSES_MAX {
             let end = find_head_end(rest, 0);
             assert_eq!(
                 end,
@@ -41,7 +41,7 @@ pub fn check(data: &[u8]) {
     }
 }
 
-fn check_head(raw: &[u8], method: &str) -> Option<Framing> {
+fn check_head(raw: &[u8], method: &str) -> Option<BodyFraming> {
     let mut storage = HeaderStorage::new();
     let head = parse_response(raw, method, &mut storage).ok()?;
     let received = plain::head(raw).unwrap_or_else(|| panic!("the simple reader can't read {}", shown(raw)));
@@ -57,16 +57,16 @@ fn check_head(raw: &[u8], method: &str) -> Option<Framing> {
         "{}",
         shown(raw)
     );
-    for client in [Version::V10, Version::V11] {
+    for client in [HttpVersion::V10, HttpVersion::V11] {
         for close in [false, true] {
             let body = head.framing_for(client);
             let options = ResponseOptions {
                 client,
-                close: close || body == Framing::UntilClose,
+                close: close || body == BodyFraming::UntilClose,
                 body,
             };
             // A client of HTTP/1.0 gets no interim answers.
-            if client == Version::V11 || !head.is_interim() {
+            if client == HttpVersion::V11 || !head.is_interim() {
                 check_written(&head, &received, method, options);
             }
         }
@@ -89,12 +89,12 @@ fn status(head: &PlainHead) -> Option<(u16, &[u8])> {
     Some((digits.parse().ok()?, reason))
 }
 
-fn framing(framing: Framing) -> Body {
+fn framing(framing: BodyFraming) -> Body {
     match framing {
-        Framing::None => Body::None,
-        Framing::Length(length) => Body::Length(length),
-        Framing::Chunked => Body::Chunked,
-        Framing::UntilClose => Body::UntilClose,
+        BodyFraming::None => Body::None,
+        BodyFraming::Length(length) => Body::Length(length),
+        BodyFraming::Chunked => Body::Chunked,
+        BodyFraming::UntilClose => Body::UntilClose,
     }
 }
 
@@ -118,7 +118,7 @@ fn check_written(head: &ResponseHead<'_, '_>, received: &PlainHead, method: &str
         "{}",
         shown(&out)
     );
-    if options.client == Version::V10 {
+    if options.client == HttpVersion::V10 {
         assert!(
             sent.all("transfer-encoding").is_empty(),
             "a client of HTTP/1.0 doesn't know chunks: {}",
@@ -139,7 +139,7 @@ fn check_written(head: &ResponseHead<'_, '_>, received: &PlainHead, method: &str
         (head.status, head.reason, options.body)
     );
     if !again.is_interim() && head.status != 101 {
-        let open = !options.close && options.body != Framing::UntilClose;
+        let open = !options.close && options.body != BodyFraming::UntilClose;
         assert_eq!(again.keep_alive, open, "{}", shown(&out));
     }
     let mut twice = vec![];
@@ -170,7 +170,7 @@ fn expected_fields(
     }
     if head.status == 101 {
         fields.extend(upgrade_fields(received));
-    } else if !head.is_interim() && (options.close || options.client == Version::V10) {
+    } else if !head.is_interim() && (options.close || options.client == HttpVersion::V10) {
         let word: &[u8] = if options.close { b"close" } else { b"keep-alive" };
         fields.push(("connection".into(), word.into()));
     }

@@ -1,9 +1,9 @@
 //! Configurations: any text is accepted or refused, with the same result each time. Each problem and each
 //! warning points to a place inside the text. The effective configuration of an accepted text can be shown.
 
-use fencegate::config::Problem;
+use fencegate::config::ConfigProblem;
 use fencegate::protocols;
-use fencegate::server::admin::Effective;
+use fencegate::server::admin::EffectiveConfig;
 
 /// Larger texts take long and find nothing new.
 const BYTES_MAX: usize = 16 * 1024;
@@ -22,7 +22,7 @@ pub fn check(data: &[u8]) {
     match read() {
         Ok((config, warnings)) => {
             check_places(&warnings, text);
-            let shown = Effective::of(&config).json.to_string();
+            let shown = EffectiveConfig::of(&config).json.to_string();
             assert!(shown.starts_with("{\"") && shown.contains("\"listeners\""));
             assert!(!config.listeners.is_empty());
         }
@@ -44,7 +44,7 @@ fn environment(name: &str) -> Option<String> {
 }
 
 /// Each problem points into an existing line: to one of its characters, or directly after the last one.
-fn check_places(problems: &[Problem], text: &str) {
+fn check_places(problems: &[ConfigProblem], text: &str) {
     let lines = lines(text);
     for problem in problems {
         assert!(!problem.message.is_empty());

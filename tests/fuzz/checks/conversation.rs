@@ -2,13 +2,13 @@
 
 use std::fmt::Debug;
 
-use fencegate::wire::Malformed;
-use fencegate::wire::conversation::{Conversation, Upcoming};
+use fencegate::wire::MalformedError;
+use fencegate::wire::conversation::{ClientInput, SqlConversation};
 
 use super::Draw;
 
 /// The client and the server take turns in `data`. A `~` ends a turn.
-pub fn check_splits<C: Conversation + PartialEq + Debug>(start: &C, data: &[u8], draw: &mut Draw) {
+pub fn check_splits<C: SqlConversation + PartialEq + Debug>(start: &C, data: &[u8], draw: &mut Draw) {
     let whole = follow(start.clone(), data, usize::MAX);
     for piece_max in [1, 2 + draw.below(30)] {
         assert_eq!(
@@ -20,11 +20,11 @@ pub fn check_splits<C: Conversation + PartialEq + Debug>(start: &C, data: &[u8],
 }
 
 /// After each turn: the state, and the number of bytes that still wait or the error.
-fn follow<C: Conversation>(
+fn follow<C: SqlConversation>(
     mut conversation: C,
     data: &[u8],
     piece_max: usize,
-) -> Vec<(C, Result<usize, Malformed>)> {
+) -> Vec<(C, Result<usize, MalformedError>)> {
     let (mut states, mut inboxes) = (Vec::new(), [Vec::new(), Vec::new()]);
     for (turn, bytes) in data.split(|byte| *byte == b'~').enumerate() {
         let inbox = &mut inboxes[turn % 2];
@@ -44,8 +44,8 @@ fn follow<C: Conversation>(
 }
 
 /// Takes all bytes of the client that the conversation lets through.
-pub fn send(conversation: &mut impl Conversation, inbox: &mut Vec<u8>) -> Result<(), Malformed> {
-    while let Upcoming::Piece(len) | Upcoming::ForGate(len) = conversation.peek(inbox)? {
+pub fn send(conversation: &mut impl SqlConversation, inbox: &mut Vec<u8>) -> Result<(), MalformedError> {
+    while let ClientInput::Piece(len) | ClientInput::ForGate(len) = conversation.peek(inbox)? {
         assert!(len > 0, "an empty piece would never end");
         conversation.send(inbox.drain(..len).as_slice());
     }
@@ -53,7 +53,7 @@ pub fn send(conversation: &mut impl Conversation, inbox: &mut Vec<u8>) -> Result
 }
 
 /// Takes all bytes of the server that the conversation lets through.
-pub fn receive(conversation: &mut impl Conversation, inbox: &mut Vec<u8>) -> Result<(), Malformed> {
+pub fn receive(conversation: &mut impl SqlConversation, inbox: &mut Vec<u8>) -> Result<(), MalformedError> {
     while let len @ 1.. = conversation.receive(inbox)? {
         inbox.drain(..len);
     }

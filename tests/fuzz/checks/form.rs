@@ -3,7 +3,7 @@
 
 use percent_encoding::percent_decode;
 
-use super::selection::{Format, Selector, body, check_other_uses, content_type, includes, select};
+use super::selection::{BodyFormat, BodySelector, body, check_other_uses, content_type, includes, select};
 
 const LABEL: &[u8] = b"application/x-www-form-urlencoded";
 /// Each selector, and names that stores take for it.
@@ -14,21 +14,21 @@ const SELECTORS: [(&str, &[&str]); 3] = [
 ];
 
 pub fn check(data: &[u8]) {
-    check_other_uses(data, LABEL, Format::Form, "id");
+    check_other_uses(data, LABEL, BodyFormat::Form, "id");
     let fields = [content_type(LABEL)];
     let body = body(data, &fields);
     for (selector, names) in SELECTORS {
-        let Some(values) = select(&body, Format::Form, selector) else {
+        let Some(values) = select(&body, BodyFormat::Form, selector) else {
             continue;
         };
         assert!(includes(&values, &simply_read(data, b"&", names)), "{selector}");
         assert!(includes(&values, &simply_read(data, b"&;", names)), "{selector}");
         if let Ok(query) = str::from_utf8(data) {
-            let selector = Selector::parse(Format::Form, selector).unwrap();
+            let selector = BodySelector::parse(BodyFormat::Form, selector).unwrap();
             assert_eq!(selector.in_query(query, true), Ok(values));
         }
     }
-    if select(&body, Format::Json, "$.id").is_some() || select(&body, Format::Xml, "//id").is_some() {
+    if select(&body, BodyFormat::Json, "$.id").is_some() || select(&body, BodyFormat::Xml, "//id").is_some() {
         assert!(data.contains(&0) || simply_read(data, b"&", &["id"]).is_empty());
     }
 }

@@ -3,7 +3,7 @@
 use serde::de::IgnoredAny;
 use serde_json::{Deserializer, Value as Json};
 
-use super::selection::{DEPTH_MAX, Format, Value, body, check_other_uses, content_type, select};
+use super::selection::{BodyFormat, BodyValue, DEPTH_MAX, body, check_other_uses, content_type, select};
 
 const LABEL: &[u8] = b"application/json";
 /// Each selector, and the same path as JSON Pointers with a `*` between them.
@@ -18,7 +18,7 @@ const SELECTORS: [(&str, &str); 7] = [
 ];
 
 pub fn check(data: &[u8]) {
-    check_other_uses(data, LABEL, Format::Json, "$.id");
+    check_other_uses(data, LABEL, BodyFormat::Json, "$.id");
     if data.starts_with(b"\xff\xfe") || data.starts_with(b"\xfe\xff") || data.is_empty() {
         return;
     }
@@ -26,12 +26,12 @@ pub fn check(data: &[u8]) {
     let body = body(data, &fields);
     let text = data.strip_prefix(b"\xef\xbb\xbf").unwrap_or(data);
     let may_be_too_deep = text.iter().filter(|byte| b"[{".contains(byte)).count() > DEPTH_MAX;
-    let is_read = body.read_as(Format::Json).is_ok();
+    let is_read = body.read_as(BodyFormat::Json).is_ok();
     assert!(is_read == is_json_lines(text) || !is_read && may_be_too_deep);
     // `Json` can't hold a huge number or a lone surrogate.
     let documents: Result<Vec<Json>, _> = Deserializer::from_slice(text).into_iter().collect();
     for (selector, path) in SELECTORS {
-        if let (Some(values), Ok(documents)) = (select(&body, Format::Json, selector), &documents) {
+        if let (Some(values), Ok(documents)) = (select(&body, BodyFormat::Json, selector), &documents) {
             let found: Vec<Json> = values.iter().filter_map(as_json).collect();
             let expected: Vec<Json> = documents.iter().flat_map(|json| follow(json, path)).collect();
             assert_eq!(found, expected, "{selector}");
@@ -67,13 +67,13 @@ fn follow(json: &Json, path: &str) -> Vec<Json> {
     items.flat_map(|item| follow(item, rest)).collect()
 }
 
-fn as_json(value: &Value<'_>) -> Option<Json> {
+fn as_json(value: &BodyValue<'_>) -> Option<Json> {
     Some(match value {
-        Value::Text(text) => Json::from(&**text),
-        Value::Number(number) => serde_json::from_str(number).unwrap(),
-        Value::Bool(value) => Json::Bool(*value),
-        Value::Null => Json::Null,
-        Value::Nested => Json::Array(Vec::new()),
-        Value::Absent => return None,
+        BodyValue::Text(text) => Json::from(&**text),
+        BodyValue::Number(number) => serde_json::from_str(number).unwrap(),
+        BodyValue::Bool(value) => Json::Bool(*value),
+        BodyValue::Null => Json::Null,
+        BodyValue::Nested => Json::Array(Vec::new()),
+        BodyValue::Absent => return None,
     })
 }

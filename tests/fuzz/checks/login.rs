@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 
 use percent_encoding::percent_decode_str;
 
-use self::parser::{Login, Request};
+use self::parser::{HttpLogin, LoginRequestHead};
 
 pub fn check(data: &[u8]) {
     static SIGNED: LazyLock<Vec<Meaning>> = LazyLock::new(|| {
@@ -36,23 +36,23 @@ pub fn meaning_if_signed(head: &[u8]) -> Option<Meaning> {
     let mut fields = [httparse::EMPTY_HEADER; 128];
     let mut parsed = httparse::Request::new(&mut fields);
     parsed.parse(head).ok().filter(httparse::Status::is_complete)?;
-    let request = Request {
+    let request = LoginRequestHead {
         method: parsed.method?,
         target: parsed.path?,
         fields: parsed.headers,
         has_body: false,
     };
-    let is_signed = match Login::read(request, &mut Vec::new()).ok()? {
-        Login::Signature(signature) => {
+    let is_signed = match HttpLogin::read(request, &mut Vec::new()).ok()? {
+        HttpLogin::Signature(signature) => {
             signature.check_time(NOW).is_ok() && signature.is_made_with(&signature.key_of(SECRET))
         }
-        Login::UrlOfVersion2(url) => url.is_made_with(SECRET),
-        Login::Password { .. } | Login::Basic(_) | Login::Bearer(_) => false,
+        HttpLogin::SigV2Url(url) => url.is_made_with(SECRET),
+        HttpLogin::Password { .. } | HttpLogin::Basic(_) | HttpLogin::Bearer(_) => false,
     };
     is_signed.then(|| meaning(request))
 }
 
-fn meaning(request: Request<'_>) -> Meaning {
+fn meaning(request: LoginRequestHead<'_>) -> Meaning {
     let (path, query) = request.target.split_once('?').unwrap_or((request.target, ""));
     let parameters = query.split('&').filter(|part| !part.is_empty()).map(|part| {
         let (name, value) = part.split_once('=').unwrap_or((part, ""));

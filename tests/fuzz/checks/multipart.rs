@@ -3,17 +3,18 @@
 
 use memchr::memmem;
 
-use super::selection::{Format, Value, body, check_other_uses, content_type, includes, select};
+use super::selection::{BodyFormat, BodyValue, body, check_other_uses, content_type, includes, select};
 
 const LABEL: &[u8] = b"multipart/form-data; boundary=XX";
 
 pub fn check(data: &[u8]) {
-    check_other_uses(data, LABEL, Format::Form, "id");
+    check_other_uses(data, LABEL, BodyFormat::Form, "id");
     let fields = [content_type(LABEL)];
-    if let Some(values) = select(&body(data, &fields), Format::Form, "id") {
+    if let Some(values) = select(&body(data, &fields), BodyFormat::Form, "id") {
         // The gate refuses a nested value. It decodes other character sets, which the simple reading doesn't.
         let found = leniently_read(data);
-        let is_comparable = !values.contains(&Value::Nested) && found.iter().all(|value| value.is_ascii());
+        let is_comparable =
+            !values.contains(&BodyValue::Nested) && found.iter().all(|value| value.is_ascii());
         assert!(!is_comparable || includes(&values, &found));
     }
     check_as_file(data);
@@ -53,7 +54,7 @@ fn check_as_file(file: &[u8]) {
     let form = [before, file, after].concat();
     let fields = [content_type(b"multipart/form-data; boundary=YY")];
     assert_eq!(
-        select(&body(&form, &fields), Format::Form, "id"),
-        Some(vec![Value::Text("7".into())])
+        select(&body(&form, &fields), BodyFormat::Form, "id"),
+        Some(vec![BodyValue::Text("7".into())])
     );
 }

@@ -2,11 +2,11 @@
 //! same. With a model of the server, the conversation is idle exactly when an answer has come whole.
 //! The same name is found in a command wherever it is split.
 
-use fencegate::wire::conversation::{Activity, Conversation, Upcoming};
+use fencegate::wire::conversation::{ClientInput, ServerActivity, SqlConversation};
 use fencegate::wire::mysql::{
-    Greeting, LoginPacket, MysqlConversation, MysqlStatements, PAYLOAD_MAX, Reading, packet,
+    LoginPacket, MysqlConversation, MysqlGreeting, MysqlScanResult, MysqlStatements, PAYLOAD_MAX, packet,
 };
-use fencegate::wire::sql::Names;
+use fencegate::wire::sql::ReservedNames;
 
 use super::Draw;
 use super::conversation::{check_splits, receive, send};
@@ -23,11 +23,11 @@ pub fn check(data: &[u8]) {
         };
         for _ in 0..4 {
             model.command();
-            assert_eq!(model.conversation.activity(), Activity::Idle);
+            assert_eq!(model.conversation.activity(), ServerActivity::Idle);
         }
     }
     greeting_reads_the_same(data, draw.one_in(2));
-    let greeting = Greeting::parse(include_bytes!("../seeds/mysql/greeting")).unwrap();
+    let greeting = MysqlGreeting::parse(include_bytes!("../seeds/mysql/greeting")).unwrap();
     let first = LoginPacket::parse(include_bytes!("../seeds/mysql/login"), &greeting).unwrap();
     login_reads_the_same(data, |payload| LoginPacket::parse(payload, &greeting).ok());
     login_reads_the_same(data, |payload| first.parse_change(payload).ok());
@@ -38,7 +38,7 @@ pub fn check(data: &[u8]) {
     let version_end = greeting.iter().position(|byte| *byte == 0).unwrap();
     greeting[version_end + 20] |= 8;
     login[3] |= 8;
-    let login = LoginPacket::parse(&login, &Greeting::parse(&greeting).unwrap()).unwrap();
+    let login = LoginPacket::parse(&login, &MysqlGreeting::parse(&greeting).unwrap()).unwrap();
     assert_eq!(login.query(""), [3, 0, 1]);
     for statements in [plain, MysqlStatements::new(&login)] {
         let piece_max = 1 + draw.below(30);
@@ -50,28 +50,28 @@ pub fn check(data: &[u8]) {
 }
 
 /// What a command sets, if it comes in pieces of this size. `None` if it is malformed.
-fn finding(mut statements: MysqlStatements, command: &[u8], piece_max: usize) -> Option<Reading> {
+fn finding(mut statements: MysqlStatements, command: &[u8], piece_max: usize) -> Option<MysqlScanResult> {
     let (mut conversation, names, mut inbox) = (
         MysqlConversation::new(true),
-        Names::new(["fencing_token"]),
+        ReservedNames::new(["fencing_token"]),
         vec![],
     );
     for piece in command.chunks(piece_max) {
         inbox.extend_from_slice(piece);
-        while let Ok(Upcoming::Piece(len)) = conversation.peek(&inbox) {
+        while let Ok(ClientInput::Piece(len)) = conversation.peek(&inbox) {
             match statements.read(&inbox[..len], &conversation, &names).ok()? {
-                Some(Reading::Nothing) => conversation.send(inbox.drain(..len).as_slice()),
+                Some(MysqlScanResult::Nothing) => conversation.send(inbox.drain(..len).as_slice()),
                 Some(found) => return Some(found),
                 None => break,
             }
         }
     }
-    Some(Reading::Nothing)
+    Some(MysqlScanResult::Nothing)
 }
 
 fn greeting_reads_the_same(data: &[u8], tls: bool) {
-    if let Ok(greeting) = Greeting::parse(data) {
-        let again = Greeting::parse(&greeting.to_payload(tls)).unwrap();
+    if let Ok(greeting) = MysqlGreeting::parse(data) {
+        let again = MysqlGreeting::parse(&greeting.to_payload(tls)).unwrap();
         assert_eq!(
             (again.connection_id, again.offers_tls()),
             (greeting.connection_id, tls)
@@ -155,7 +155,7 @@ impl Model<'_> {
             self.server(b"\xFBfile");
             // The parts of a file may look like commands.
             for part in [QUERY, b"\x01", CLOSE, b""] {
-                assert_eq!(self.conversation.activity(), Activity::Unfinished);
+                assert_eq!(self.conversation.activity(), ServerActivity::Unfinished);
                 self.client(part);
             }
         }
@@ -210,7 +210,7 @@ impl Model<'_> {
     fn server(&mut self, payload: &[u8]) {
         let (bytes, mut inbox) = (packet(1, payload), Vec::new());
         for piece in bytes.chunks(1 + self.draw.below(bytes.len())) {
-            assert_eq!(self.conversation.activity(), Activity::Working);
+            assert_eq!(self.conversation.activity(), ServerActivity::Working);
             inbox.extend_from_slice(piece);
             receive(&mut self.conversation, &mut inbox).unwrap();
         }

@@ -4,8 +4,8 @@
 
 use std::net::SocketAddr;
 
-use fencegate::wire::preface::{self, Begins};
-use fencegate::wire::proxy::{self, Addresses, Header};
+use fencegate::wire::preface::{self, PrefaceStatus};
+use fencegate::wire::proxy::{self, ProxyAddresses, ProxyHeader};
 
 use super::{Draw, shown};
 
@@ -18,12 +18,12 @@ pub fn check(data: &[u8]) {
 }
 
 fn check_header(data: &[u8]) {
-    let complete = Header::parse(data, MAX);
+    let complete = ProxyHeader::parse(data, MAX);
     let mut draw = Draw::of(data);
     for _ in 0..4 {
         // With fewer bytes, the result is the same, or the parser asks for more. It is never a different one.
         let part = &data[..draw.below(data.len() + 1)];
-        match (Header::parse(part, MAX), &complete) {
+        match (ProxyHeader::parse(part, MAX), &complete) {
             (Ok(None), _) => {}
             (Ok(Some(early)), Ok(Some(late))) => assert_eq!(early, *late, "{}", shown(data)),
             (Err(early), Err(late)) => assert_eq!(early, *late, "{}", shown(data)),
@@ -40,13 +40,18 @@ fn check_header(data: &[u8]) {
         check_tlvs(data, &header, len);
     }
     // With one byte less, the header is not complete.
-    assert_eq!(Header::parse(&data[..len - 1], MAX), Ok(None), "{}", shown(data));
+    assert_eq!(
+        ProxyHeader::parse(&data[..len - 1], MAX),
+        Ok(None),
+        "{}",
+        shown(data)
+    );
 }
 
 /// A caller that always reads as many bytes as `wanted` says ends exactly at the end of the header.
 fn check_wanted(data: &[u8], len: usize) {
     let mut received = 0;
-    while Header::parse(&data[..received], MAX) == Ok(None) {
+    while ProxyHeader::parse(&data[..received], MAX) == Ok(None) {
         received += proxy::wanted(&data[..received]);
         assert!(received <= len, "{received} of {len}: {}", shown(data));
     }
@@ -54,7 +59,7 @@ fn check_wanted(data: &[u8], len: usize) {
 }
 
 /// The TLVs follow the addresses without a gap, and end where the header ends.
-fn check_tlvs(data: &[u8], header: &Header<'_>, len: usize) {
+fn check_tlvs(data: &[u8], header: &ProxyHeader<'_>, len: usize) {
     let address_length = match data[13] {
         0x11 | 0x12 => 12,
         0x21 | 0x22 => 36,
@@ -84,11 +89,11 @@ fn check_preface(data: &[u8]) {
     for _ in 0..4 {
         let part = &data[..draw.below(data.len() + 1)];
         match (preface::parse(part, MAX), complete) {
-            (Ok(Begins::Unclear), _) => {}
+            (Ok(PrefaceStatus::Unclear), _) => {}
             (early, late) => assert_eq!(early, late, "{}", shown(data)),
         }
     }
-    let Ok(Begins::With(line, len)) = complete else {
+    let Ok(PrefaceStatus::With(line, len)) = complete else {
         return;
     };
     let end = if data[..len].ends_with(b"\r\n") {
@@ -134,13 +139,13 @@ fn check_written(data: &[u8]) {
         }
     };
     for v6 in [false, true] {
-        let addresses = Addresses {
+        let addresses = ProxyAddresses {
             source: address(v6),
             destination: address(v6),
         };
         let mut out = Vec::new();
         proxy::write(&mut out, addresses);
-        let (header, len) = Header::parse(&out, MAX).unwrap().unwrap();
+        let (header, len) = ProxyHeader::parse(&out, MAX).unwrap().unwrap();
         assert_eq!((header.addresses, len), (Some(addresses), out.len()));
     }
 }

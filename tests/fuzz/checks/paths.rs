@@ -8,8 +8,9 @@ use std::sync::LazyLock;
 
 use fencegate::base::TokenFormat;
 use fencegate::decide::rules::{
-    Conditions, FenceRule, Former, Judgement, Paths, Pattern, Policy, Request, Rule, RuleSet, RuleTerms,
-    SAFE_METHODS, Scratch, Sender, Template, TokenSource, Tried, Unmatched,
+    ClientIdentity, FormerRules, HeadMatch, HttpFence, HttpRule, HttpRuleInput, HttpRules, HttpVerdict,
+    PathPattern, PathStrictness, RequestConditions, ResourceTemplate, RuleScratch, RuleTerms, SAFE_METHODS,
+    TokenSource, UnmatchedPolicies, UnmatchedPolicy,
 };
 use fencegate::wire::http1::Header;
 
@@ -35,7 +36,7 @@ pub fn check(data: &[u8]) {
 
 /// A set of rules to check.
 struct Case {
-    rules: RuleSet,
+    rules: HttpRules,
     fold_case: bool,
 }
 
@@ -51,7 +52,7 @@ const RULES: [(&str, &str); 5] = [
 
 static CASES: LazyLock<Vec<Case>> = LazyLock::new(|| {
     let mut cases = vec![];
-    for paths in [Paths::Strict, Paths::Lenient] {
+    for paths in [PathStrictness::Strict, PathStrictness::Lenient] {
         for fold_case in [false, true] {
             cases.push(Case {
                 rules: rule_set(paths, fold_case),
@@ -64,7 +65,7 @@ static CASES: LazyLock<Vec<Case>> = LazyLock::new(|| {
 
 /// Requests without a matching rule pass. So a path that avoids its rule also avoids the fence, and the check
 /// finds it.
-fn rule_set(paths: Paths, fold_case: bool) -> RuleSet {
+fn rule_set(paths: PathStrictness, fold_case: bool) -> HttpRules {
     let mut rules = vec![];
     for with_destination in [true, false] {
         for (path, resource) in RULES {
@@ -74,40 +75,40 @@ fn rule_set(paths: Paths, fold_case: bool) -> RuleSet {
     for (index, rule) in rules.iter_mut().enumerate() {
         rule.terms.index = index;
     }
-    RuleSet {
-        former: Former::default(),
+    HttpRules {
+        former: FormerRules::default(),
         rules: rules.into(),
         safe_methods: SAFE_METHODS.map(Box::from).into(),
         paths,
-        unmatched: Unmatched {
-            reads: Policy::Pass,
-            writes: Policy::Pass,
+        unmatched: UnmatchedPolicies {
+            reads: UnmatchedPolicy::Pass,
+            writes: UnmatchedPolicy::Pass,
         },
     }
 }
 
 /// With a destination, the rule matches only MOVE, and fences both paths.
-fn rule(path: &str, resource: &str, with_destination: bool, fold_case: bool) -> Rule {
-    let path = Pattern::parse(path).unwrap();
-    let fence = |from: Option<&str>| FenceRule {
-        resource: Template::parse(resource, &path).unwrap(),
+fn rule(path: &str, resource: &str, with_destination: bool, fold_case: bool) -> HttpRule {
+    let path = PathPattern::parse(path).unwrap();
+    let fence = |from: Option<&str>| HttpFence {
+        resource: ResourceTemplate::parse(resource, &path).unwrap(),
         path_from: from.map(Box::from),
         token: TokenSource::header("Fencing-Token"),
         format: TokenFormat::Integer,
         max_step: None,
     };
-    let fences: Box<[FenceRule]> = match with_destination {
+    let fences: Box<[HttpFence]> = match with_destination {
         true => [fence(None), fence(Some("Destination"))].into(),
         false => [fence(None)].into(),
     };
-    Rule {
+    HttpRule {
         terms: RuleTerms {
             fold_case,
             ..RuleTerms::default()
         },
         path,
         methods: with_destination.then(|| [Box::from("MOVE")].into()),
-        conditions: Conditions::default(),
+        conditions: RequestConditions::default(),
         fences,
     }
 }
@@ -133,34 +134,34 @@ fn ask(case: &Case, method: &str, target: &str, destination: Option<&str>) -> Ve
             value: destination.as_bytes(),
         });
     }
-    let request = Request {
+    let request = HttpRuleInput {
         method,
         target,
         host: "store.test:8080",
         fields: &fields,
-        from: Sender {
+        from: ClientIdentity {
             ip: IpAddr::V4(Ipv4Addr::LOCALHOST),
             cert: None,
         },
     };
-    let mut scratch = Scratch::default();
+    let mut scratch = RuleScratch::default();
     let verdict = match case.rules.judge(&request, &mut scratch) {
-        Judgement::Refused(refusal) => {
+        HttpVerdict::Refused(refusal) => {
             assert!(!refusal.detail.is_empty());
             Verdict::Refused
         }
-        Judgement::Pass { rule: None, .. } => Verdict::Unfenced,
-        Judgement::Pass { rule: Some(rule), .. } => {
+        HttpVerdict::Pass { rule: None, .. } => Verdict::Unfenced,
+        HttpVerdict::Pass { rule: Some(rule), .. } => {
             panic!("rule {} compares nothing: {target:?}", rule.index)
         }
-        Judgement::Fenced { rule, write } => {
+        HttpVerdict::Fenced { rule, write } => {
             assert_eq!(write, !matches!(method, "GET"));
             let names = scratch.claims().map(|claim| claim.resource.to_owned()).collect();
             Verdict::Fenced(rule.index % RULES.len(), names)
         }
     };
     let trace = case.rules.trace(&request, &mut scratch);
-    let first = trace.iter().find(|(_, tried)| *tried == Tried::Matches);
+    let first = trace.iter().find(|(_, tried)| *tried == HeadMatch::Matches);
     if let Verdict::Fenced(place, _) = verdict {
         let found = first.expect("the rule that matches is in the trace").0.index;
         assert_eq!(found % RULES.len(), place);

@@ -4,9 +4,11 @@
 
 use std::collections::VecDeque;
 
-use fencegate::wire::conversation::{Activity, Conversation, Upcoming};
-use fencegate::wire::postgres::{FirstPacket, PostgresConversation, PostgresStatements, Startup, message};
-use fencegate::wire::sql::Names;
+use fencegate::wire::conversation::{ClientInput, ServerActivity, SqlConversation};
+use fencegate::wire::postgres::{
+    FirstPacket, PostgresConversation, PostgresStatements, StartupMessage, message,
+};
+use fencegate::wire::sql::ReservedNames;
 
 use super::Draw;
 use super::conversation::{check_splits, receive, send};
@@ -32,10 +34,10 @@ pub fn check(data: &[u8]) {
 /// The names and values that a client's bytes assign, if they come in pieces of this size.
 fn assignments(data: &[u8], piece_max: usize) -> Vec<String> {
     let (mut conversation, mut statements) = (PostgresConversation::default(), PostgresStatements::default());
-    let (names, mut inbox, mut found) = (Names::new(["application_name"]), Vec::new(), Vec::new());
+    let (names, mut inbox, mut found) = (ReservedNames::new(["application_name"]), Vec::new(), Vec::new());
     for piece in data.chunks(piece_max) {
         inbox.extend_from_slice(piece);
-        while let Ok(Upcoming::Piece(len)) = conversation.peek(&inbox) {
+        while let Ok(ClientInput::Piece(len)) = conversation.peek(&inbox) {
             match statements.read(&inbox[..len], &conversation, &names) {
                 Ok(Some(reading)) => {
                     let all = reading.assignments.iter();
@@ -50,7 +52,7 @@ fn assignments(data: &[u8], piece_max: usize) -> Vec<String> {
     found
 }
 
-fn only_the_token_changes(before: &Startup) {
+fn only_the_token_changes(before: &StartupMessage) {
     let mut after = before.clone();
     after.set("fencegate.token", "34");
     assert_eq!(
@@ -61,7 +63,7 @@ fn only_the_token_changes(before: &Startup) {
         (after.user(), after.database()),
         (before.user(), before.database())
     );
-    let split = |startup: &Startup| -> (Vec<_>, Vec<_>) {
+    let split = |startup: &StartupMessage| -> (Vec<_>, Vec<_>) {
         let settings = startup.settings().into_iter();
         settings.partition(|(name, _)| name.eq_ignore_ascii_case(b"fencegate.token"))
     };
@@ -89,7 +91,7 @@ fn talk_to_model(draw: &mut Draw) {
             _ => {
                 let has_worked = server.step(draw);
                 assert!(
-                    !has_worked || conversation.activity() != Activity::Idle,
+                    !has_worked || conversation.activity() != ServerActivity::Idle,
                     "idle after {sent}"
                 );
             }
@@ -97,7 +99,11 @@ fn talk_to_model(draw: &mut Draw) {
     }
     // Otherwise a conversation that is never idle would pass.
     if !server.has_lost_batch && server.is_done() && sent.ends_with(['S', 'Q']) {
-        assert_eq!(conversation.activity(), Activity::Idle, "not idle after {sent}");
+        assert_eq!(
+            conversation.activity(),
+            ServerActivity::Idle,
+            "not idle after {sent}"
+        );
     }
 }
 

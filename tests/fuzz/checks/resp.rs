@@ -2,7 +2,7 @@
 //! reads the same. A command that is passed through ends at the same place as one that is stored, and a value
 //! ends where its reply ends.
 
-use fencegate::wire::resp::{ProtocolError, Read, Replies, Requests, Value, write_command};
+use fencegate::wire::resp::{CommandParser, CommandStatus, ReplyParser, RespError, RespValue, write_command};
 
 use super::{Draw, shown};
 
@@ -13,7 +13,7 @@ pub fn check(data: &[u8]) {
 }
 
 /// The commands at the start of the input, the end of the last one, and the error that ended the reading.
-type Commands = (Vec<Vec<Vec<u8>>>, usize, Option<ProtocolError>);
+type Commands = (Vec<Vec<Vec<u8>>>, usize, Option<RespError>);
 
 fn commands(data: &[u8], draw: &mut Draw) {
     let whole = read_commands(data, &mut |left| left);
@@ -29,17 +29,17 @@ fn commands(data: &[u8], draw: &mut Draw) {
 }
 
 fn read_commands(data: &[u8], piece: &mut dyn FnMut(usize) -> usize) -> Commands {
-    let (mut requests, mut found, mut start, mut fed) = (Requests::default(), vec![], 0, 0);
+    let (mut requests, mut found, mut start, mut fed) = (CommandParser::default(), vec![], 0, 0);
     loop {
         match requests.read(&data[start..fed]) {
-            Ok(Read::Command(len)) => {
+            Ok(CommandStatus::Command(len)) => {
                 let words = requests.words(&data[start..fed]);
                 found.push(words.map(<[u8]>::to_vec).collect());
                 start += len;
             }
-            Ok(Read::Nothing(len)) => start += len,
-            Ok(Read::More) if fed < data.len() => fed += piece(data.len() - fed),
-            Ok(Read::More) => return (found, start, None),
+            Ok(CommandStatus::Nothing(len)) => start += len,
+            Ok(CommandStatus::More) if fed < data.len() => fed += piece(data.len() - fed),
+            Ok(CommandStatus::More) => return (found, start, None),
             Err(error) => return (found, start, Some(error)),
         }
     }
@@ -47,9 +47,9 @@ fn read_commands(data: &[u8], piece: &mut dyn FnMut(usize) -> usize) -> Commands
 
 /// At any byte, the caller can stop storing a command, and pass the rest through.
 fn pass_through(written: &[u8], draw: &mut Draw) {
-    let mut requests = Requests::default();
+    let mut requests = CommandParser::default();
     let mut received = 1 + draw.below(written.len());
-    if requests.read(&written[..received]) != Ok(Read::More) || requests.known().is_none() {
+    if requests.read(&written[..received]) != Ok(CommandStatus::More) || requests.known().is_none() {
         return;
     }
     let mut at = 0;
@@ -74,11 +74,11 @@ fn replies(data: &[u8], draw: &mut Draw) {
     assert_eq!(whole, pieces, "in pieces {} reads otherwise", shown(data));
     let mut start = 0;
     for (end, _, _) in whole.0 {
-        if Value::read(&data[start..end]).is_ok() {
+        if RespValue::read(&data[start..end]).is_ok() {
             // A shorter part is never a complete value.
             for cut in start..end {
                 assert!(
-                    Value::read(&data[start..cut]).is_err(),
+                    RespValue::read(&data[start..cut]).is_err(),
                     "{}",
                     shown(&data[start..end])
                 );
@@ -89,7 +89,7 @@ fn replies(data: &[u8], draw: &mut Draw) {
 }
 
 fn read_replies(data: &[u8], piece: &mut dyn FnMut(usize) -> usize) -> Ends {
-    let (mut replies, mut found, mut at) = (Replies::default(), vec![], 0);
+    let (mut replies, mut found, mut at) = (ReplyParser::default(), vec![], 0);
     while at < data.len() {
         let end = at + piece(data.len() - at);
         while at < end {

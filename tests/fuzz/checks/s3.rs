@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use fencegate::gate::{Asked, Config};
+use fencegate::gate::{ExplainQuery, GateConfig};
 use fencegate::protocols;
 use fencegate::wire::delete_objects;
 
@@ -63,14 +63,14 @@ fn character(name: &str) -> char {
 }
 
 fn check_request(text: &str) -> Option<()> {
-    static GATE: LazyLock<Config> =
+    static GATE: LazyLock<GateConfig> =
         LazyLock::new(|| protocols::parse("gate.yaml", CONFIG, &|_| None).unwrap().0);
     let mut lines = text.split('\n');
     let (method, rest) = lines.next()?.split_once(' ')?;
     let (host, target) = rest.split_once(' ')?;
     let mut fields: Vec<String> = lines.map(str::to_owned).collect();
     fields.push(format!("Host: {host}"));
-    let asked = Asked {
+    let asked = ExplainQuery {
         words: vec![method.to_owned(), target.to_owned()],
         resource: None,
         token: None,

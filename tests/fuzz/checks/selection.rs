@@ -10,11 +10,13 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use httparse::Header;
 
-pub(super) use self::readers::{Body, DEPTH_MAX, Format, Selector, Unreadable, Value};
+pub(super) use self::readers::{
+    BodyFormat, BodySelector, BodyValue, DEPTH_MAX, LazyBody, UnreadableBodyError,
+};
 use super::Draw;
 
-pub(super) fn body<'a>(bytes: &'a [u8], fields: &'a [Header<'a>]) -> Body<'a> {
-    Body::new(bytes, fields, 1 << 20)
+pub(super) fn body<'a>(bytes: &'a [u8], fields: &'a [Header<'a>]) -> LazyBody<'a> {
+    LazyBody::new(bytes, fields, 1 << 20)
 }
 
 pub(super) fn content_type(value: &[u8]) -> Header<'_> {
@@ -25,24 +27,28 @@ pub(super) fn content_type(value: &[u8]) -> Header<'_> {
 }
 
 /// Returns `None` if the body or the selection is refused.
-pub(super) fn select<'b>(body: &'b Body<'_>, format: Format, text: &str) -> Option<Vec<Value<'b>>> {
+pub(super) fn select<'b>(
+    body: &'b LazyBody<'_>,
+    format: BodyFormat,
+    text: &str,
+) -> Option<Vec<BodyValue<'b>>> {
     let selected = body
-        .select(&Selector::parse(format, text).unwrap())
+        .select(&BodySelector::parse(format, text).unwrap())
         .inspect_err(check_error);
     body.read_as(format).inspect_err(check_error).ok()?;
     selected.ok()
 }
 
 /// Whether `all` has these texts in this order, perhaps with others between them.
-pub(super) fn includes(all: &[Value<'_>], texts: &[Vec<u8>]) -> bool {
+pub(super) fn includes(all: &[BodyValue<'_>], texts: &[Vec<u8>]) -> bool {
     let mut rest = all.iter();
     texts
         .iter()
-        .all(|wanted| rest.any(|value| matches!(value, Value::Text(text) if text.as_bytes() == wanted)))
+        .all(|wanted| rest.any(|value| matches!(value, BodyValue::Text(text) if text.as_bytes() == wanted)))
 }
 
 /// The input may also be a selector, a `Content-Type` or broken gzip. Good gzip changes no value.
-pub(super) fn check_other_uses(data: &[u8], label: &[u8], format: Format, text: &str) {
+pub(super) fn check_other_uses(data: &[u8], label: &[u8], format: BodyFormat, text: &str) {
     let fields = [
         content_type(label),
         Header {
@@ -51,7 +57,7 @@ pub(super) fn check_other_uses(data: &[u8], label: &[u8], format: Format, text: 
         },
     ];
     let plain = body(data, &fields[..1]);
-    if let Ok(selector) = Selector::parse(format, &String::from_utf8_lossy(data)) {
+    if let Ok(selector) = BodySelector::parse(format, &String::from_utf8_lossy(data)) {
         let _may_be_refused = plain.select(&selector);
     }
     select(&body(data, &[content_type(data)]), format, text);
@@ -72,7 +78,7 @@ pub(super) fn check_other_uses(data: &[u8], label: &[u8], format: Format, text: 
 }
 
 /// An error goes to the client and to the log.
-fn check_error(error: &Unreadable) {
+fn check_error(error: &UnreadableBodyError) {
     let text = error.to_string();
     assert!(text.len() < 300 && !text.contains(char::is_control), "{text:?}");
 }

@@ -6,7 +6,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::LazyLock;
 
 use fencegate::base::{Token, TokenFormat};
-use fencegate::decide::rules::{Carrier, Request, Sender, Sent, TokenPattern, TokenSource};
+use fencegate::decide::rules::{
+    ClientIdentity, HttpRuleInput, HttpTokenCarrier, RawToken, TokenPattern, TokenSource,
+};
 use fencegate::wire::http1::Header;
 
 const FORMATS: [TokenFormat; 3] = [TokenFormat::Integer, TokenFormat::Hex, TokenFormat::Pair];
@@ -97,7 +99,7 @@ fn check_expression(expression: &[u8], value: &[u8]) {
         return;
     };
     assert_eq!(pattern.as_str(), expression);
-    if let Sent::One(taken) = look(header("User-Agent", Some(pattern)), "/", &[("User-Agent", value)]) {
+    if let RawToken::One(taken) = look(header("User-Agent", Some(pattern)), "/", &[("User-Agent", value)]) {
         let is_part = taken.is_empty() || value.windows(taken.len()).any(|part| *part == *taken);
         assert!(is_part, "{expression:?} takes {taken:?} out of {value:?}");
     }
@@ -123,8 +125,8 @@ fn check_user_agent(value: &[u8]) {
     let pattern = Some(USER_AGENT.clone());
     let sent = look(header("User-Agent", pattern), "/", &[("User-Agent", value)]);
     match (&found[..], sent) {
-        ([], Sent::Nothing) | ([_, _, ..], Sent::Odd(_)) => {}
-        ([one], Sent::One(taken)) => assert_eq!(one.as_bytes(), &*taken),
+        ([], RawToken::Nothing) | ([_, _, ..], RawToken::Odd(_)) => {}
+        ([one], RawToken::One(taken)) => assert_eq!(one.as_bytes(), &*taken),
         (found, sent) => panic!("{text:?} contains {found:?}, but the pattern takes {sent:?}"),
     }
 }
@@ -133,7 +135,7 @@ fn check_user_agent(value: &[u8]) {
 fn check_query(query: &str) {
     let target = format!("/?{query}");
     let source = TokenSource {
-        carrier: Carrier::Query("token".into()),
+        carrier: HttpTokenCarrier::Query("token".into()),
         pattern: None,
     };
     let sent = look(source, &target, &[]);
@@ -142,10 +144,10 @@ fn check_query(query: &str) {
         .filter(|field| field.split('=').next() == Some("token"))
         .collect();
     match (&own[..], sent) {
-        ([], Sent::Nothing) | (_, Sent::Odd(_)) => {}
+        ([], RawToken::Nothing) | (_, RawToken::Odd(_)) => {}
         // The field's name is written with an escape.
-        ([], Sent::One(_)) => assert!(query.contains('%'), "{query:?}"),
-        ([one], Sent::One(taken)) => {
+        ([], RawToken::One(_)) => assert!(query.contains('%'), "{query:?}"),
+        ([one], RawToken::One(taken)) => {
             let value = one
                 .strip_prefix("token")
                 .and_then(|rest| rest.strip_prefix('='))
@@ -159,16 +161,16 @@ fn check_query(query: &str) {
 /// Cookies in two fields mean the same as in one field.
 fn check_cookies(first: &[u8], second: &[u8]) {
     let source = || TokenSource {
-        carrier: Carrier::Cookie("token".into()),
+        carrier: HttpTokenCarrier::Cookie("token".into()),
         pattern: None,
     };
     let joined = [first, second].join(&b"; "[..]);
     let in_two = look(source(), "/", &[("Cookie", first), ("cookie", second)]);
     let in_one = look(source(), "/", &[("Cookie", &joined)]);
-    let meaning = |sent: &Sent<'_>| match sent {
-        Sent::Nothing => "nothing".into(),
-        Sent::Odd(detail) => (*detail).to_owned(),
-        Sent::One(value) => value.trim_ascii().escape_ascii().to_string(),
+    let meaning = |sent: &RawToken<'_>| match sent {
+        RawToken::Nothing => "nothing".into(),
+        RawToken::Odd(detail) => (*detail).to_owned(),
+        RawToken::One(value) => value.trim_ascii().escape_ascii().to_string(),
     };
     assert_eq!(meaning(&in_two), meaning(&in_one));
 }
@@ -180,24 +182,24 @@ fn header(name: &str, pattern: Option<TokenPattern>) -> TokenSource {
     }
 }
 
-fn look(source: TokenSource, target: &str, fields: &[(&str, &[u8])]) -> Sent<'static> {
+fn look(source: TokenSource, target: &str, fields: &[(&str, &[u8])]) -> RawToken<'static> {
     let fields: Vec<Header<'_>> = fields
         .iter()
         .map(|(name, value)| Header { name, value })
         .collect();
-    let request = Request {
+    let request = HttpRuleInput {
         method: "PUT",
         target,
         host: "store.test",
         fields: &fields,
-        from: Sender {
+        from: ClientIdentity {
             ip: IpAddr::V4(Ipv4Addr::LOCALHOST),
             cert: None,
         },
     };
-    match source.look(&request) {
-        Sent::Nothing => Sent::Nothing,
-        Sent::Odd(detail) => Sent::Odd(detail),
-        Sent::One(value) => Sent::One(value.into_owned().into()),
+    match source.find_token(&request) {
+        RawToken::Nothing => RawToken::Nothing,
+        RawToken::Odd(detail) => RawToken::Odd(detail),
+        RawToken::One(value) => RawToken::One(value.into_owned().into()),
     }
 }

@@ -2,29 +2,29 @@
 //! agree. The input is also written as the text of an element, in many spellings, and must come back.
 
 use super::Draw;
-use super::selection::{Body, Format, Value, body, check_other_uses, content_type, select};
+use super::selection::{BodyFormat, BodyValue, LazyBody, body, check_other_uses, content_type, select};
 
 const LABEL: &[u8] = b"text/xml";
 
 pub fn check(data: &[u8]) {
-    check_other_uses(data, LABEL, Format::Xml, "//id");
+    check_other_uses(data, LABEL, BodyFormat::Xml, "//id");
     let fields = [content_type(LABEL)];
     let body = body(data, &fields);
     check_selectors(&body);
-    if let (Some(elements), false) = (select(&body, Format::Xml, "//*"), data.contains(&0)) {
+    if let (Some(elements), false) = (select(&body, BodyFormat::Xml, "//*"), data.contains(&0)) {
         assert_eq!(elements.len(), count_start_tags(data));
     }
     check_written(&String::from_utf8_lossy(data), &mut Draw::of(data));
 }
 
-fn check_selectors(body: &Body<'_>) {
-    let values = |text| select(body, Format::Xml, text);
+fn check_selectors(body: &LazyBody<'_>) {
+    let values = |text| select(body, BodyFormat::Xml, text);
     assert_eq!(values("//*//id"), values("/*//id"));
     assert_eq!(values("//*//@id"), values("//@id"));
     for (with_gaps, without) in [("//*/id", "/*//id"), ("//*/@id", "//@id")] {
         let mut found = values(with_gaps);
         if let Some(found) = &mut found {
-            found.retain(|value| *value != Value::Absent);
+            found.retain(|value| *value != BodyValue::Absent);
         }
         assert_eq!(found, values(without));
     }
@@ -61,9 +61,9 @@ fn check_written(input: &str, draw: &mut Draw) {
         _ => document.into_bytes(),
     };
     let fields = [content_type(LABEL)];
-    let expected = Value::Text(text.trim_ascii().into());
+    let expected = BodyValue::Text(text.trim_ascii().into());
     assert_eq!(
-        select(&body(&bytes, &fields), Format::Xml, "/a/id"),
+        select(&body(&bytes, &fields), BodyFormat::Xml, "/a/id"),
         Some(vec![expected])
     );
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::{free_port, installed};
-use crate::harness::gate::PATIENCE;
+use crate::harness::gate::TIMEOUT;
 use crate::harness::poll::{becomes_true, wait_until_listening};
 use crate::harness::processes::send_signal;
 
@@ -52,7 +52,7 @@ impl Apache {
             .unwrap();
         let mut apache = Apache { folder, port, child };
         let log = || fs::read_to_string(config.with_file_name("error.log")).unwrap_or_default();
-        wait_until_listening(&mut apache.child, port, PATIENCE, || format!("apache\n{}", log()));
+        wait_until_listening(&mut apache.child, port, TIMEOUT, || format!("apache\n{}", log()));
         apache
     }
 
@@ -136,7 +136,7 @@ impl Drop for Apache {
 
 /// The pauses are short, because the tests act in the middle of a request.
 fn soon(is: impl FnMut() -> bool) -> bool {
-    becomes_true(PATIENCE, Duration::from_millis(1), is)
+    becomes_true(TIMEOUT, Duration::from_millis(1), is)
 }
 
 fn configuration(folder: &Path, port: u16) -> String {

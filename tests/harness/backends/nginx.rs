@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
 use super::{free_port, installed};
-use crate::harness::gate::PATIENCE;
+use crate::harness::gate::TIMEOUT;
 use crate::harness::poll::wait_until_listening;
 
 const SERVER: &str = "/usr/sbin/nginx";
@@ -49,7 +49,7 @@ impl Nginx {
             child,
         };
         let log = || fs::read_to_string(config.with_file_name("error.log")).unwrap_or_default();
-        wait_until_listening(&mut nginx.child, port, PATIENCE, || format!("nginx\n{}", log()));
+        wait_until_listening(&mut nginx.child, port, TIMEOUT, || format!("nginx\n{}", log()));
         nginx
     }
 }

@@ -14,9 +14,9 @@ pub enum Mode {
     /// Holds back the bytes of both directions until the mode changes.
     Hold,
     /// Holds back only what etcd sends.
-    HoldAnswers,
+    HoldResponses,
     /// Delays what etcd sends by this time.
-    LateAnswers(Duration),
+    LateResponses(Duration),
     /// Closes all connections, and new ones at once.
     Cut,
 }
@@ -81,22 +81,22 @@ impl Shared {
             stream.set_nodelay(true).unwrap();
         }
         self.open.lock().unwrap().extend(streams);
-        for (from, to, is_answer) in [(client, server, false), (server, client, true)] {
+        for (from, to, is_response) in [(client, server, false), (server, client, true)] {
             let (from, to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
             let shared = self.clone();
-            std::thread::spawn(move || shared.copy(from, to, is_answer));
+            std::thread::spawn(move || shared.copy(from, to, is_response));
         }
     }
 
-    fn copy(&self, mut from: TcpStream, mut to: TcpStream, is_answer: bool) {
+    fn copy(&self, mut from: TcpStream, mut to: TcpStream, is_response: bool) {
         let mut bytes = [0; 16 * 1024];
         while let Ok(n) = from.read(&mut bytes) {
             if n == 0 {
                 break;
             }
-            let held = |mode: &mut Mode| *mode == Mode::Hold || (*mode == Mode::HoldAnswers && is_answer);
+            let held = |mode: &mut Mode| *mode == Mode::Hold || (*mode == Mode::HoldResponses && is_response);
             let mode = *self.changed.wait_while(self.mode.lock().unwrap(), held).unwrap();
-            if let (Mode::LateAnswers(delay), true) = (mode, is_answer) {
+            if let (Mode::LateResponses(delay), true) = (mode, is_response) {
                 std::thread::sleep(delay);
             }
             if to.write_all(&bytes[..n]).is_err() {

@@ -7,20 +7,20 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use fencegate::base::{Token, TokenFormat};
-use fencegate::marks::ledger::etcd::{Agent, EtcdLedger, Event, Settings};
-use fencegate::marks::ledger::{Audit, Change, Found, Ledger, Mark, SettleAfter, StoreError};
+use fencegate::marks::ledger::etcd::{EtcdAgent, EtcdLedger, EtcdLedgerSettings, OwnershipEvent};
+use fencegate::marks::ledger::{Ledger, LedgerError, Mark, MarkChange, ResetAudit, RunMarker, SettleAfter};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::mpsc::error::TryRecvError;
 
-use super::{PATIENCE, wait_for};
+use super::{TIMEOUT, wait_for};
 use crate::harness::poll::retry;
 
 pub const PREFIX: &str = "/fencegate/test/";
 pub const SETTLE: Duration = Duration::from_secs(7);
 
 /// Settings with a lease that is longer than any test: the instance never loses it by mistake.
-pub fn settings(endpoints: Vec<String>) -> Settings {
-    Settings {
+pub fn settings(endpoints: Vec<String>) -> EtcdLedgerSettings {
+    EtcdLedgerSettings {
         endpoints,
         prefix: PREFIX.to_owned(),
         owner_ttl: Duration::from_secs(30),
@@ -32,16 +32,16 @@ pub fn settings(endpoints: Vec<String>) -> Settings {
 }
 
 /// Settings with a short lease, for tests in which it must run out.
-pub fn brief(endpoints: Vec<String>) -> Settings {
-    Settings {
+pub fn brief(endpoints: Vec<String>) -> EtcdLedgerSettings {
+    EtcdLedgerSettings {
         owner_ttl: Duration::from_secs(6),
         ..settings(endpoints)
     }
 }
 
 pub struct Instance {
-    pub agent: Agent,
-    events: UnboundedReceiver<Event>,
+    pub agent: EtcdAgent,
+    events: UnboundedReceiver<OwnershipEvent>,
     pub commits: Arc<AtomicUsize>,
 }
 
@@ -49,11 +49,11 @@ pub struct Instance {
 pub struct Owner {
     pub ledger: Arc<EtcdLedger>,
     pub marks: BTreeMap<String, u128>,
-    pub found: Found,
+    pub found: RunMarker,
 }
 
 impl Instance {
-    pub fn start(settings: Settings) -> Instance {
+    pub fn start(settings: EtcdLedgerSettings) -> Instance {
         if std::env::var_os("SHOW_LOG").is_some() {
             let _set_already = tracing_subscriber::fmt()
                 .with_max_level(tracing::Level::DEBUG)
@@ -66,7 +66,7 @@ impl Instance {
             count.fetch_add(1, Ordering::SeqCst);
         });
         Instance {
-            agent: Agent::start(settings, on_commit, sender).unwrap(),
+            agent: EtcdAgent::start(settings, on_commit, sender).unwrap(),
             events,
             commits,
         }
@@ -74,7 +74,7 @@ impl Instance {
 
     /// Starts an instance and waits until it owns the prefix.
     #[track_caller]
-    pub fn owning(settings: Settings) -> (Instance, Owner) {
+    pub fn owning(settings: EtcdLedgerSettings) -> (Instance, Owner) {
         let mut instance = Instance::start(settings);
         let owner = instance.elected();
         (instance, owner)
@@ -82,7 +82,7 @@ impl Instance {
 
     /// Waits for the next event. `None`: the agent has ended, no event can follow.
     #[track_caller]
-    pub fn next(&mut self) -> Option<Event> {
+    pub fn next(&mut self) -> Option<OwnershipEvent> {
         wait_for("an event", || match self.events.try_recv() {
             Ok(event) => Some(Some(event)),
             Err(TryRecvError::Disconnected) => Some(None),
@@ -91,7 +91,7 @@ impl Instance {
     }
 
     /// The next event, if there is one already.
-    pub fn now(&mut self) -> Option<Event> {
+    pub fn now(&mut self) -> Option<OwnershipEvent> {
         self.events.try_recv().ok()
     }
 
@@ -103,7 +103,7 @@ impl Instance {
     #[track_caller]
     pub fn elected(&mut self) -> Owner {
         match self.next() {
-            Some(Event::Elected {
+            Some(OwnershipEvent::Elected {
                 ledger, marks, found, ..
             }) => Owner {
                 ledger,
@@ -122,17 +122,17 @@ impl Instance {
     pub fn ended(&mut self) -> String {
         loop {
             match self.next() {
-                Some(Event::Ended(reason)) => return reason,
-                Some(Event::Lapsed | Event::Regained) => {}
+                Some(OwnershipEvent::Ended(reason)) => return reason,
+                Some(OwnershipEvent::Lapsed | OwnershipEvent::Regained) => {}
                 other => panic!("{} instead of `Ended`", shown(other.as_ref())),
             }
         }
     }
 
     #[track_caller]
-    pub fn ended_or_lapsed(&mut self) {
+    pub fn ended_or_expired(&mut self) {
         match self.next() {
-            Some(Event::Ended(_) | Event::Lapsed) => {}
+            Some(OwnershipEvent::Ended(_) | OwnershipEvent::Lapsed) => {}
             other => panic!("{} instead of `Ended` or `Lapsed`", shown(other.as_ref())),
         }
     }
@@ -140,25 +140,25 @@ impl Instance {
     #[track_caller]
     pub fn fatal(&mut self) -> String {
         match self.next() {
-            Some(Event::Fatal(error)) => error.to_string(),
+            Some(OwnershipEvent::Fatal(error)) => error.to_string(),
             other => panic!("{} instead of `Fatal`", shown(other.as_ref())),
         }
     }
 }
 
-pub fn shown(event: Option<&Event>) -> String {
+pub fn shown(event: Option<&OwnershipEvent>) -> String {
     match event {
-        Some(Event::Elected { .. }) => "elected".to_owned(),
-        Some(Event::Lapsed) => "lapsed".to_owned(),
-        Some(Event::Regained) => "regained".to_owned(),
-        Some(Event::Ended(reason)) => format!("ended ({reason})"),
-        Some(Event::Fatal(error)) => format!("fatal ({error})"),
+        Some(OwnershipEvent::Elected { .. }) => "elected".to_owned(),
+        Some(OwnershipEvent::Lapsed) => "lapsed".to_owned(),
+        Some(OwnershipEvent::Regained) => "regained".to_owned(),
+        Some(OwnershipEvent::Ended(reason)) => format!("ended ({reason})"),
+        Some(OwnershipEvent::Fatal(error)) => format!("fatal ({error})"),
         None => "the agent's end".to_owned(),
     }
 }
 
 impl Owner {
-    pub fn submit(&self, change: Change) -> Receiver<Result<(), StoreError>> {
+    pub fn submit(&self, change: MarkChange) -> Receiver<Result<(), LedgerError>> {
         let (sender, received) = channel();
         self.ledger
             .submit(change, Box::new(move |result| drop(sender.send(result))));
@@ -166,30 +166,30 @@ impl Owner {
     }
 
     #[track_caller]
-    pub fn make(&self, change: Change) -> Result<(), StoreError> {
-        self.submit(change).recv_timeout(PATIENCE).unwrap()
+    pub fn make(&self, change: MarkChange) -> Result<(), LedgerError> {
+        self.submit(change).recv_timeout(TIMEOUT).unwrap()
     }
 
     /// Submits all changes at once, and submits the failed ones again until all have been stored.
     #[track_caller]
-    pub fn insist_on_all(&self, changes: impl Iterator<Item = Change>) {
-        let mut left: Vec<Change> = changes.collect();
+    pub fn insist_on_all(&self, changes: impl Iterator<Item = MarkChange>) {
+        let mut left: Vec<MarkChange> = changes.collect();
         while !left.is_empty() {
-            let answers: Vec<_> = left
+            let responses: Vec<_> = left
                 .into_iter()
                 .map(|change| (self.submit(change.clone()), change))
                 .collect();
-            let failed = answers
+            let failed = responses
                 .into_iter()
-                .filter(|(answer, _)| answer.recv_timeout(PATIENCE).unwrap().is_err());
+                .filter(|(response, _)| response.recv_timeout(TIMEOUT).unwrap().is_err());
             left = failed.map(|(_, change)| change).collect();
         }
     }
 
     /// Submits the change until it has been stored, as the keeper does.
     #[track_caller]
-    pub fn insist(&self, change: &Change) {
-        if let Err(error) = retry(PATIENCE, Duration::from_millis(20), || self.make(change.clone())) {
+    pub fn insist(&self, change: &MarkChange) {
+        if let Err(error) = retry(TIMEOUT, Duration::from_millis(20), || self.make(change.clone())) {
             panic!("{change:?} was never stored: {error}");
         }
     }
@@ -206,18 +206,18 @@ pub fn mark(token: u128) -> Mark {
     }
 }
 
-pub fn raise(name: &str, token: u128) -> Change {
-    Change::Raise {
+pub fn raise(name: &str, token: u128) -> MarkChange {
+    MarkChange::Raise {
         name: name.into(),
         mark: mark(token),
     }
 }
 
-pub fn reset(name: &str, token: u128, reason: &str) -> Change {
-    Change::Reset {
+pub fn reset(name: &str, token: u128, reason: &str) -> MarkChange {
+    MarkChange::Reset {
         name: name.into(),
         mark: mark(token),
-        audit: Audit {
+        audit: ResetAudit {
             from: "99".into(),
             reason: reason.into(),
             by: "127.0.0.1".into(),

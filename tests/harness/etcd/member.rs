@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 use super::peers::Peers;
-use super::{PATIENCE, wait_for};
+use super::{TIMEOUT, wait_for};
 use crate::harness::backends::{free_port, installed};
 use crate::harness::poll::{PAUSE_MAX, retry};
 use crate::harness::processes::{send_signal, tied_to_thread};
@@ -212,7 +212,7 @@ impl Etcd {
     pub fn wait_until_ready(&self) {
         for n in 0..self.members.len() {
             // A new client each time: the login of a member that still catches up may be outdated.
-            if let Err(error) = retry(PATIENCE, PAUSE_MAX, || self.control_of(n).try_get("ready")) {
+            if let Err(error) = retry(TIMEOUT, PAUSE_MAX, || self.control_of(n).try_get("ready")) {
                 panic!("etcd doesn't answer: {error}\n{}", self.log(n));
             }
         }
@@ -357,8 +357,8 @@ impl Control {
 
     pub fn try_get(&self, key: &str) -> Result<Option<String>, String> {
         self.run(async |mut client| client.get(key, None).await)
-            .map(|answer| {
-                let kv = answer.kvs().first();
+            .map(|response| {
+                let kv = response.kvs().first();
                 kv.map(|kv| String::from_utf8(kv.value().to_vec()).unwrap())
             })
     }
@@ -415,8 +415,8 @@ impl Control {
     /// The lease to which a key is attached.
     #[track_caller]
     pub fn lease_of(&self, key: &str) -> i64 {
-        let answer = self.must(async |mut client| client.get(key, None).await);
-        answer.kvs()[0].lease()
+        let response = self.must(async |mut client| client.get(key, None).await);
+        response.kvs()[0].lease()
     }
 
     #[track_caller]
@@ -428,7 +428,7 @@ impl Control {
 
     #[track_caller]
     pub fn revision(&self) -> i64 {
-        let answer = self.must(async |mut client| client.get("x", None).await);
-        answer.header().unwrap().revision()
+        let response = self.must(async |mut client| client.get("x", None).await);
+        response.header().unwrap().revision()
     }
 }

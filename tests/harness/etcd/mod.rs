@@ -19,10 +19,10 @@ pub use slow_logins::SlowLogins;
 pub use users::PASSWORD;
 
 /// Every wait ends after this time. All steps of these tests are much faster if nothing is wrong.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Calls `look` again and again until it returns a value.
 #[track_caller]
 pub fn wait_for<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
-    super::poll::poll(what, PATIENCE, look)
+    super::poll::poll(what, TIMEOUT, look)
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 
-use super::PATIENCE;
+use super::TIMEOUT;
 use super::raw::read_some;
 
 #[derive(Clone, Debug)]
@@ -81,8 +81,8 @@ impl Conn {
     /// Takes over a connection that is open already.
     pub fn of(stream: TcpStream) -> Conn {
         stream.set_nodelay(true).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        stream.set_write_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream.set_write_timeout(Some(TIMEOUT)).unwrap();
         Conn {
             stream,
             tls: None,
@@ -128,8 +128,8 @@ impl Conn {
         self.stream.shutdown(Shutdown::Write).unwrap();
     }
 
-    pub fn patience(&mut self, patience: Duration) -> &mut Self {
-        self.stream.set_read_timeout(Some(patience)).unwrap();
+    pub fn timeout(&mut self, timeout: Duration) -> &mut Self {
+        self.stream.set_read_timeout(Some(timeout)).unwrap();
         self
     }
 
@@ -366,7 +366,7 @@ impl Ask {
             .any(|(name, _)| name.starts_with("x-stub-") && name.ends_with("hold"))
         {
             // The answer comes only after many other steps of the test, each with its own patience.
-            conn.patience(super::HOLD_MAX);
+            conn.timeout(super::HOLD_MAX);
         }
         conn.try_send(self.bytes())?;
         conn.try_reply(self.method == "HEAD")

@@ -4,7 +4,7 @@
 use std::io::{self, Write};
 use std::net::TcpStream;
 
-use super::PATIENCE;
+use super::TIMEOUT;
 use super::raw::read_some;
 
 pub const DATA: u8 = 0;
@@ -111,8 +111,8 @@ impl Frames {
     pub fn connect(port: u16) -> Frames {
         let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         stream.set_nodelay(true).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        stream.set_write_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream.set_write_timeout(Some(TIMEOUT)).unwrap();
         Frames {
             stream,
             inbox: Vec::new(),

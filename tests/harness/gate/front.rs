@@ -190,12 +190,12 @@ struct Head {
 async fn exchange(reader: Reader<'_, '_>, write: &mut WriteHalf<'_>, head: Head, link: &Link) -> Next {
     let to_head = head.request.method() == "HEAD";
     let whole = !head.chunked && head.length.unwrap_or(0) == 0;
-    let Some((answer, send)) = link.begin(&head.request, whole).await else {
+    let Some((response, send)) = link.begin(&head.request, whole).await else {
         return Next::Reset;
     };
     let sent = AtomicBool::new(whole);
     let up = upload(reader, send, &head, &sent);
-    let down = download(answer, write, to_head, head.close, &sent);
+    let down = download(response, write, to_head, head.close, &sent);
     tokio::select! {
         // The client has disconnected. Dropping the download resets the stream.
         () = up => Next::Reset,
@@ -224,7 +224,7 @@ async fn upload(mut reader: Reader<'_, '_>, mut send: SendStream<Bytes>, head: &
 }
 
 async fn download(
-    mut answer: ResponseFuture,
+    mut reply: ResponseFuture,
     write: &mut WriteHalf<'_>,
     to_head: bool,
     close: bool,
@@ -232,10 +232,10 @@ async fn download(
 ) -> Result<Next, h2::Error> {
     let response = loop {
         let next = poll_fn(|cx| {
-            if let Poll::Ready(Some(found)) = answer.poll_informational(cx) {
+            if let Poll::Ready(Some(found)) = reply.poll_informational(cx) {
                 return Poll::Ready(found.map(|interim| (interim.status(), None)));
             }
-            Pin::new(&mut answer)
+            Pin::new(&mut reply)
                 .poll(cx)
                 .map_ok(|found| (found.status(), Some(found)))
         });

@@ -13,7 +13,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 
-use super::{Ask, PATIENCE, Reply};
+use super::{Ask, Reply, TIMEOUT};
 
 /// The runtime of all HTTP/2 connections. It runs until the test program ends.
 pub fn runtime() -> &'static Handle {
@@ -32,10 +32,10 @@ pub fn runtime() -> &'static Handle {
     })
 }
 
-/// Waits for the future, at most for [`PATIENCE`].
+/// Waits for the future, at most for [`TIMEOUT`].
 #[track_caller]
 pub fn wait<T>(what: impl Future<Output = T>) -> T {
-    let waited = runtime().block_on(async { tokio::time::timeout(PATIENCE, what).await });
+    let waited = runtime().block_on(async { tokio::time::timeout(TIMEOUT, what).await });
     waited.expect("the wait took too long")
 }
 
@@ -74,12 +74,12 @@ impl Client {
     #[track_caller]
     pub fn begin_raw(&self, request: Request<()>, whole: bool) -> Exchange {
         let mut sender = self.sender.clone();
-        let (answer, send) = wait(async {
+        let (response, send) = wait(async {
             poll_fn(|cx| sender.poll_ready(cx)).await?;
             sender.send_request(request, whole)
         })
         .unwrap();
-        Exchange { send, answer }
+        Exchange { send, response }
     }
 
     #[track_caller]
@@ -131,14 +131,14 @@ fn request(ask: &Ask) -> Request<()> {
 /// A request whose answer has not been read yet.
 pub struct Exchange {
     send: SendStream<Bytes>,
-    answer: ResponseFuture,
+    response: ResponseFuture,
 }
 
 impl Exchange {
     /// Queues a piece of the body, and does not wait for flow control.
     pub fn offer(&mut self, piece: impl Into<Bytes>, last: bool) {
         // If the gate has reset the stream, the answer explains it better than this error.
-        let _told_by_the_answer = self.send.send_data(piece.into(), last);
+        let _told_by_the_response = self.send.send_data(piece.into(), last);
     }
 
     /// Sends a piece of the body, and waits until flow control has let all of it through.
@@ -192,14 +192,14 @@ impl Exchange {
     /// Waits for the answer's head. The caller reads the body.
     #[track_caller]
     pub fn head(self) -> (Reply, RecvStream, SendStream<Bytes>) {
-        let Exchange { send, answer } = self;
-        let (reply, body) = wait(read_head(answer)).unwrap();
+        let Exchange { send, response } = self;
+        let (reply, body) = wait(read_head(response)).unwrap();
         (reply, body, send)
     }
 
     async fn read(self) -> Result<Reply, h2::Error> {
-        let Exchange { send, answer } = self;
-        let (mut reply, mut body) = read_head(answer).await?;
+        let Exchange { send, response } = self;
+        let (mut reply, mut body) = read_head(response).await?;
         while let Some(piece) = body.data().await {
             let piece = piece?;
             body.flow_control().release_capacity(piece.len())?;
@@ -213,16 +213,16 @@ impl Exchange {
     }
 }
 
-async fn read_head(mut answer: ResponseFuture) -> Result<(Reply, RecvStream), h2::Error> {
+async fn read_head(mut reply: ResponseFuture) -> Result<(Reply, RecvStream), h2::Error> {
     let mut interim = Vec::new();
     let response = poll_fn(|cx| {
-        while let Poll::Ready(Some(found)) = answer.poll_informational(cx) {
+        while let Poll::Ready(Some(found)) = reply.poll_informational(cx) {
             match found {
                 Ok(found) => interim.push(found.status().as_u16()),
                 Err(error) => return Poll::Ready(Err(error)),
             }
         }
-        Pin::new(&mut answer).poll(cx)
+        Pin::new(&mut reply).poll(cx)
     })
     .await?;
     let (parts, body) = response.into_parts();

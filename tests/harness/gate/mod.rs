@@ -28,7 +28,7 @@ pub use self::stub::{Applied, ListenOn, Stub};
 pub use self::tls::{Pki, client_config_of};
 
 /// Every wait of a test ends after this time. It is long because other tests may keep the machine busy.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the stub holds a request that the test doesn't release.
 const HOLD_MAX: Duration = Duration::from_secs(180);
 
@@ -47,7 +47,7 @@ pub fn is_long_run() -> bool {
 /// Calls `is` again and again until it returns true. `what` is the text for a failure.
 #[track_caller]
 pub fn wait_until(what: &str, mut is: impl FnMut() -> bool) {
-    super::poll::poll(what, PATIENCE, || is().then_some(()));
+    super::poll::poll(what, TIMEOUT, || is().then_some(()));
 }
 
 /// Sleeps until `moment`. Only for tests in which time itself matters.

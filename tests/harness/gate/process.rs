@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::{Ask, Front, PATIENCE, Reply};
+use super::{Ask, Front, Reply, TIMEOUT};
 use crate::harness::backends::free_port;
 use crate::harness::poll::retry;
 use crate::harness::processes::{all_threads_wait, send_signal, tied_to_thread};
@@ -209,11 +209,11 @@ struct Log {
 
 impl Log {
     /// Waits for a line with this text. False if the output ended before, or if time ran out.
-    fn wait_for(&self, text: &str, patience: Duration) -> bool {
+    fn wait_for(&self, text: &str, timeout: Duration) -> bool {
         let state = self.text.lock().unwrap();
         let (state, _) = self
             .changed
-            .wait_timeout_while(state, patience, |(all, ended)| !*ended && !all.contains(text))
+            .wait_timeout_while(state, timeout, |(all, ended)| !*ended && !all.contains(text))
             .unwrap();
         state.0.contains(text)
     }
@@ -286,7 +286,7 @@ impl Gate {
             for_reader.changed.notify_all();
         });
         let is_json = self.setup.top.iter().any(|line| line.contains("format: json"));
-        let ready = log.wait_for(if is_json { "\"ready\"" } else { " ready " }, 3 * PATIENCE);
+        let ready = log.wait_for(if is_json { "\"ready\"" } else { " ready " }, 3 * TIMEOUT);
         self.run = Some(Run { child, log });
         self.port = self.setup.front.start(self.listens);
         ready
@@ -330,7 +330,7 @@ impl Gate {
 
     #[track_caller]
     pub fn wait_for_log(&self, text: &str) {
-        let found = self.run.as_ref().unwrap().log.wait_for(text, PATIENCE);
+        let found = self.run.as_ref().unwrap().log.wait_for(text, TIMEOUT);
         assert!(found, "{text:?} is not in the log: {}", self.log());
     }
 
@@ -369,11 +369,11 @@ impl Gate {
     pub fn wait(&mut self) -> ExitStatus {
         let run = self.run.as_mut().expect("the gate does not run");
         let ended = || run.child.try_wait().unwrap().ok_or(());
-        let Ok(status) = retry(2 * PATIENCE, Duration::from_millis(20), ended) else {
+        let Ok(status) = retry(2 * TIMEOUT, Duration::from_millis(20), ended) else {
             panic!("the gate did not exit: {}", self.log());
         };
         // No line has this text, so this waits until the whole log was read.
-        run.log.wait_for("\0", PATIENCE);
+        run.log.wait_for("\0", TIMEOUT);
         status
     }
 

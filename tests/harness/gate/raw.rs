@@ -143,13 +143,13 @@ impl RawBackend {
     }
 
     /// A backend that sends this answer to every request. The receiver gets all requests with their bodies.
-    pub fn answering(answer: impl Into<Vec<u8>>) -> (RawBackend, Receiver<(Request, Vec<u8>)>) {
+    pub fn answering(response: impl Into<Vec<u8>>) -> (RawBackend, Receiver<(Request, Vec<u8>)>) {
         let (sender, received) = channel();
-        let answer = answer.into();
+        let response = response.into();
         let backend = RawBackend::start(move |_, mut reader, mut writer| {
             while let Ok(Some(request)) = read_request(&mut reader) {
                 let _test_may_not_listen = sender.send(request);
-                if writer.write_all(&answer).is_err() {
+                if writer.write_all(&response).is_err() {
                     return;
                 }
             }

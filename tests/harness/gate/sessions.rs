@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use socket2::SockRef;
 
-use super::{Front, Gate, PATIENCE, Setup, ends_by_reset};
+use super::{Front, Gate, Setup, TIMEOUT, ends_by_reset};
 use crate::harness::ports::incoming;
 
 /// The rule of most tests: resource and token come in TLVs of the PROXY header.
@@ -130,7 +130,7 @@ impl Backend {
         let (state, late) = self
             .shared
             .1
-            .wait_timeout_while(state, PATIENCE, |state| !what(&state.came))
+            .wait_timeout_while(state, TIMEOUT, |state| !what(&state.came))
             .unwrap();
         assert!(
             !late.timed_out(),
@@ -240,7 +240,7 @@ pub fn holder(resource: &str, token: u64) -> Vec<u8> {
 /// Opens a connection and sends these bytes.
 pub fn open(gate: &Gate, bytes: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", gate.port)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream.set_nodelay(true).unwrap();
     // The gate may have refused the connection already. The test sees that when it reads.
     let _sent = stream.write_all(bytes);

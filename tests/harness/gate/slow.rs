@@ -1,4 +1,4 @@
-//! Peers that read slowly, for a gate whose timeouts are [`TIMEOUT`].
+//! Peers that read slowly, for a gate whose timeouts are [`SHORT_TIMEOUT`].
 
 use std::io::Read;
 use std::net::TcpStream;
@@ -9,7 +9,7 @@ use socket2::SockRef;
 
 use super::Gate;
 
-pub const TIMEOUT: &str = "3s";
+pub const SHORT_TIMEOUT: &str = "3s";
 pub const LIMITS: &str = "limits: { idle_timeout: 3s }";
 /// A client that has read [`STEP`] bytes may pause for longer than one timeout.
 pub const STEP: usize = 2 << 20;

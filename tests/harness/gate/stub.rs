@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use super::PATIENCE;
+use super::TIMEOUT;
 use super::raw::{Request, read_head, read_rest};
 use crate::harness::ports::incoming;
 
@@ -145,7 +145,7 @@ impl Stub {
         let (state, timeout) = self
             .shared
             .changed
-            .wait_timeout_while(state, PATIENCE, |state| !what(state))
+            .wait_timeout_while(state, TIMEOUT, |state| !what(state))
             .unwrap();
         assert!(
             !timeout.timed_out(),
@@ -280,9 +280,9 @@ fn serve(reader: impl Read, mut writer: impl Write, shared: &Arc<Shared>) {
             None => {}
         }
         shared.pause(&request, "x-stub-delay", "x-stub-hold");
-        let answer = shared.apply(&request, &body);
+        let response = shared.apply(&request, &body);
         shared.pause(&request, "x-stub-answer-delay", "x-stub-answer-hold");
-        if send(&mut writer, shared, &request, answer).is_err()
+        if send(&mut writer, shared, &request, response).is_err()
             || request.field("connection") == Some("close")
         {
             return;

@@ -74,10 +74,10 @@ impl Consul {
 
     /// Consul makes no session before it has a leader, and has found the agent's node healthy.
     pub(super) fn gives_sessions(port: u16) -> bool {
-        let answer = Consul::order("PUT", "/v1/session/create")
+        let response = Consul::order("PUT", "/v1/session/create")
             .body("{}")
             .try_send(port);
-        answer.is_ok_and(|answer| answer.status == 200)
+        response.is_ok_and(|response| response.status == 200)
     }
 
     /// While Consul is stopped, it accepts connections, but answers nothing.

@@ -109,11 +109,11 @@ impl Datacenter {
 
     /// The servers that vote, and whether each is the leader.
     fn voters(&self) -> Vec<(usize, bool)> {
-        let answer = Consul::order("GET", "/v1/operator/raft/configuration").try_send(self.nodes[0].http);
-        let Some(answer) = answer.ok().filter(|answer| answer.status == 200) else {
+        let response = Consul::order("GET", "/v1/operator/raft/configuration").try_send(self.nodes[0].http);
+        let Some(response) = response.ok().filter(|response| response.status == 200) else {
             return Vec::new();
         };
-        let json = answer.json();
+        let json = response.json();
         let voters = json["Servers"]
             .as_array()
             .unwrap()

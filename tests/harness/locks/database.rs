@@ -181,9 +181,9 @@ impl Database {
     }
 
     #[track_caller]
-    pub fn wait_for(&self, question: &str, answer: &str) {
+    pub fn wait_for(&self, question: &str, response: &str) {
         wait_until(question, || {
-            let is_there = self.try_sql(question).is_ok_and(|said| said == answer);
+            let is_there = self.try_sql(question).is_ok_and(|said| said == response);
             if !is_there {
                 // Each question is a process and a login.
                 std::thread::sleep(std::time::Duration::from_millis(200));

@@ -283,12 +283,12 @@ impl Kubernetes {
             },
         } });
         wait_for("the Role to count", || {
-            let answer = self.done(
+            let response = self.done(
                 "POST",
                 "/apis/authorization.k8s.io/v1/subjectaccessreviews",
                 &review,
             );
-            (answer["status"]["allowed"] == true).then_some(())
+            (response["status"]["allowed"] == true).then_some(())
         });
         let file = self.pki.show(&format!("{name}.token"));
         fs::write(&file, self.token(name)).unwrap();
@@ -297,12 +297,12 @@ impl Kubernetes {
 
     /// A new token of a service account.
     pub fn token(&self, account: &str) -> String {
-        let answer = self.done(
+        let response = self.done(
             "POST",
             &format!("{ACCOUNTS}/{account}/token"),
             &json!({ "spec": {} }),
         );
-        answer["status"]["token"].as_str().unwrap().to_owned()
+        response["status"]["token"].as_str().unwrap().to_owned()
     }
 
     /// The program and the arguments of a client-go elector. Its identity is `HOSTNAME_UUID`. It renews twice a

@@ -25,14 +25,14 @@ impl Zookeeper {
         let own: Vec<[u16; 2]> = (0..count).map(|_| [free_port(), free_port()]).collect();
         // The ports for the quorum and for elections, as each member sees those of each member.
         let mut seen = vec![own.clone(); count];
-        let doors: Vec<[u16; 2]> = own
+        let fast_paths: Vec<[u16; 2]> = own
             .iter()
             .map(|[quorum, election]| [patient(*quorum), *election])
             .collect();
         let mut wires = Vec::new();
         for (from, to) in (0..count).flat_map(|from| (0..count).map(move |to| (from, to))) {
             for kind in (0..2).filter(|_| from != to) {
-                let wire = Forwarder::before(doors[to][kind]);
+                let wire = Forwarder::before(fast_paths[to][kind]);
                 seen[from][to][kind] = port_of(&wire);
                 wires.push(([from, to], wire));
             }
@@ -195,17 +195,17 @@ impl ZookeeperClient {
     fn start(command: &mut Command) -> ZookeeperClient {
         let command = command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().unwrap();
-        let answers = BufReader::new(child.stdout.take().unwrap());
-        ZookeeperClient(child, answers)
+        let responses = BufReader::new(child.stdout.take().unwrap());
+        ZookeeperClient(child, responses)
     }
 
     #[track_caller]
     pub fn ask(&mut self, line: &str) -> String {
         writeln!(self.0.stdin.as_mut().unwrap(), "{line}").unwrap();
-        let mut answer = String::new();
-        self.1.read_line(&mut answer).unwrap();
-        assert!(answer.ends_with('\n'), "the client has ended at {line}");
-        answer.trim().to_owned()
+        let mut response = String::new();
+        self.1.read_line(&mut response).unwrap();
+        assert!(response.ends_with('\n'), "the client has ended at {line}");
+        response.trim().to_owned()
     }
 }
 

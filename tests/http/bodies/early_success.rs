@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::time::Duration;
 
 use super::own_ends::{CHUNKED, assert_new_holder_waits, begin_json, start, without_translator};
-use crate::harness::gate::{self, Conn, OK, PATIENCE, RULE, Reply, Setup, h2, head, put, rule_with};
+use crate::harness::gate::{self, Conn, OK, RULE, Reply, Setup, TIMEOUT, h2, head, put, rule_with};
 
 const STREAMED: &[u8] =
     b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n";
@@ -16,7 +16,7 @@ fn assert_no_success(reply: &Reply) {
 }
 
 /// The gate should see the store's answer before the client's next bytes.
-fn let_the_answer_arrive() {
+fn let_the_response_arrive() {
     std::thread::sleep(Duration::from_millis(200));
 }
 
@@ -24,7 +24,7 @@ fn let_the_answer_arrive() {
 fn a_success_for_a_part_of_the_data_fails_and_leaves_a_doubt() {
     let (gate, at_work) = start(without_translator(), "a");
     let mut doubts = 0.0;
-    for answer in [OK, STREAMED] {
+    for response in [OK, STREAMED] {
         for (method, length, fields, part) in [
             ("PUT", Some(1000), &[][..], "ab"),
             ("POST", Some(1000), &[], "ab"),
@@ -33,8 +33,8 @@ fn a_success_for_a_part_of_the_data_fails_and_leaves_a_doubt() {
         ] {
             let mut client = Conn::open(gate.port);
             client.send(head(method, "/orders/1", Some(33), length, fields) + part);
-            let mut store = at_work.recv_timeout(PATIENCE).unwrap();
-            store.write_all(answer).unwrap();
+            let mut store = at_work.recv_timeout(TIMEOUT).unwrap();
+            store.write_all(response).unwrap();
             assert_no_success(&client.reply());
             assert!(gate::ends_by_reset(&mut store));
             doubts += 1.0;
@@ -52,7 +52,7 @@ fn it_fails_over_http2_and_under_a_rule_that_only_observes() {
     let client = h2::Client::open(gate.port);
     let mut upload = client.begin(&put("/orders/1", 33).body("abcd"));
     upload.offer("ab", false);
-    let mut store = at_work.recv_timeout(PATIENCE).unwrap();
+    let mut store = at_work.recv_timeout(TIMEOUT).unwrap();
     store.write_all(STREAMED).unwrap();
     assert_no_success(&upload.reply());
 }
@@ -62,8 +62,8 @@ fn data_that_waits_in_the_kernel_has_not_reached_the_store() {
     let (gate, at_work) = start(without_translator(), "a");
     let mut client = Conn::open(gate.port);
     client.send(head("PUT", "/orders/1", Some(33), Some(600_000), &[]) + &"a".repeat(600_000));
-    let mut store = at_work.recv_timeout(PATIENCE).unwrap();
-    let_the_answer_arrive();
+    let mut store = at_work.recv_timeout(TIMEOUT).unwrap();
+    let_the_response_arrive();
     store.write_all(OK).unwrap();
     assert_no_success(&client.reply());
 }
@@ -83,11 +83,11 @@ fn a_success_stands_if_only_framing_follows() {
         let length = (!fields.contains(&CHUNKED)).then_some(first.len() + rest.len());
         let mut client = Conn::open(gate.port);
         client.send(head("POST", "/orders/1", Some(33), length, fields) + first);
-        let mut store = at_work.recv_timeout(PATIENCE).unwrap();
+        let mut store = at_work.recv_timeout(TIMEOUT).unwrap();
         store
             .write_all(b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\no")
             .unwrap();
-        let_the_answer_arrive();
+        let_the_response_arrive();
         client.send(rest);
         // This store ends its answer only after the last chunk.
         assert!(
@@ -117,7 +117,7 @@ fn a_success_fails_if_data_comes_with_the_end() {
         let fields = [fields, &[("Expect", "100-continue")]].concat();
         let mut client = Conn::open(gate.port);
         client.send(head("POST", "/orders/1", Some(33), length, &fields) + first);
-        let mut store = at_work.recv_timeout(PATIENCE).unwrap();
+        let mut store = at_work.recv_timeout(TIMEOUT).unwrap();
         store.write_all(STREAMED).unwrap();
         // The 100 shows that the gate has read the answer.
         client.read_head().unwrap();
@@ -131,7 +131,7 @@ fn a_store_need_not_ask_for_the_chunks_of_an_empty_object() {
     let fields = [("X-Amz-Decoded-Content-Length", "0"), ("Expect", "100-continue")];
     let mut client = Conn::open(gate.port);
     client.send(head("PUT", "/orders/1", Some(33), Some(86), &fields));
-    at_work.recv_timeout(PATIENCE).unwrap().write_all(OK).unwrap();
+    at_work.recv_timeout(TIMEOUT).unwrap().write_all(OK).unwrap();
     client.reply().is_ok();
     gate.send(put("/orders/1", 34)).is_ok();
 }
@@ -160,7 +160,7 @@ fn a_small_body_that_follows_its_head_leaves_with_it() {
 fn an_error_that_waits_for_the_rest_of_the_upload_does_not_hang() {
     let (gate, at_work) = start(without_translator().upstream("response_timeout: 1h"), "}");
     let _client = begin_json(&gate);
-    let mut store = at_work.recv_timeout(PATIENCE).unwrap();
+    let mut store = at_work.recv_timeout(TIMEOUT).unwrap();
     store
         .write_all(b"HTTP/1.1 400 No\r\nContent-Length: 2\r\n\r\nn")
         .unwrap();

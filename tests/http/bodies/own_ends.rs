@@ -10,7 +10,7 @@ use socket2::SockRef;
 
 use super::long_settle_after;
 use crate::harness::gate::{
-    self, Conn, Gate, OK, PATIENCE, RawBackend, Reply, Setup, Stub, ask, h2, head, pattern, put, read_head,
+    self, Conn, Gate, OK, RawBackend, Reply, Setup, Stub, TIMEOUT, ask, h2, head, pattern, put, read_head,
 };
 
 pub(super) const CHUNKED: (&str, &str) = ("Transfer-Encoding", "chunked");
@@ -106,7 +106,7 @@ fn a_new_holder_waits_until_the_store_has_finished_with_a_cut_write() {
                 true => format!("{:x}\r\n{body}\r\n", body.len()),
                 false => body.to_owned(),
             });
-            let store = at_work.recv_timeout(PATIENCE).expect(&head);
+            let store = at_work.recv_timeout(TIMEOUT).expect(&head);
             assert_new_holder_waits(&gate, &head);
             assert_cut(&old.reply(), "unknown");
             assert_answer_settles(&gate, store);
@@ -121,7 +121,7 @@ fn an_http2_stream_without_its_end_is_followed_in_the_same_way() {
         let client = h2::Client::open(gate.port);
         let mut old = client.begin(&put("/orders/1", 33).chunked(9));
         old.offer(body, false);
-        let store = at_work.recv_timeout(PATIENCE).unwrap();
+        let store = at_work.recv_timeout(TIMEOUT).unwrap();
         if is_reset {
             old.reset();
             assert_new_holder_waits(&gate, "after a reset");
@@ -139,7 +139,7 @@ fn a_write_that_its_client_breaks_off_is_followed_too() {
         let setup = long_settle_after().listener("limits: { idle_timeout: 2s }");
         let (gate, at_work) = start(setup, "}");
         let mut old = begin_json(&gate);
-        let mut store = at_work.recv_timeout(PATIENCE).unwrap();
+        let mut store = at_work.recv_timeout(TIMEOUT).unwrap();
         match how {
             "leaves" => drop(old),
             "malformed" => assert_eq!(old.send("ZZ\r\n").reply().json()["applied"], "unknown"),
@@ -154,28 +154,28 @@ fn a_write_that_its_client_breaks_off_is_followed_too() {
 
 #[test]
 fn a_cut_write_is_in_doubt_unless_the_store_ends_it_properly() {
-    for answer in [
+    for response in [
         "reset",
         "silence",
         "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 502 Bad Gateway\r\nContent-Length: 0\r\n\r\n",
         "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\npart",
         "HTTP/1.1 200",
     ] {
-        let timeout = if answer == "silence" { "1s" } else { "60s" };
+        let timeout = if response == "silence" { "1s" } else { "60s" };
         let setup = long_settle_after().upstream(&format!("response_timeout: {timeout}"));
         let (gate, at_work) = start(setup, "}");
         let _old = begin_json(&gate);
-        let mut store = at_work.recv_timeout(PATIENCE).unwrap();
-        assert_new_holder_waits(&gate, answer);
+        let mut store = at_work.recv_timeout(TIMEOUT).unwrap();
+        assert_new_holder_waits(&gate, response);
         gate::ends_by_reset(&mut store);
-        match answer {
+        match response {
             "reset" => SockRef::from(&store).set_linger(Some(Duration::ZERO)).unwrap(),
             "silence" => {}
-            _ => store.write_all(answer.as_bytes()).unwrap(),
+            _ => store.write_all(response.as_bytes()).unwrap(),
         }
-        let _open = (answer == "silence").then_some(store);
-        gate::wait_until(answer, || gate.metric("fencegate_in_doubt_writes", &[]) == 1.0);
-        assert_new_holder_waits(&gate, answer);
+        let _open = (response == "silence").then_some(store);
+        gate::wait_until(response, || gate.metric("fencegate_in_doubt_writes", &[]) == 1.0);
+        assert_new_holder_waits(&gate, response);
     }
 }
 
@@ -183,7 +183,7 @@ fn a_cut_write_is_in_doubt_unless_the_store_ends_it_properly() {
 fn an_early_answer_settles_such_a_write_only_when_it_is_whole() {
     let (gate, at_work) = start(long_settle_after(), "}");
     let mut old = begin_json(&gate);
-    let mut store = at_work.recv_timeout(PATIENCE).unwrap();
+    let mut store = at_work.recv_timeout(TIMEOUT).unwrap();
     store
         .write_all(b"HTTP/1.1 409 No\r\nContent-Length: 2\r\n\r\no")
         .unwrap();
@@ -232,10 +232,10 @@ fn the_store_never_gets_the_last_byte_of_a_cut_file() {
             let gate = long_settle_after().start(backend.port);
             let mut old = Conn::open(gate.port);
             old.send(head("PUT", "/orders/1", Some(33), length, fields) + &sent);
-            received.recv_timeout(PATIENCE).unwrap();
+            received.recv_timeout(TIMEOUT).unwrap();
             gate.raise("bucket/orders", 34);
             assert_cut(&old.reply(), "no");
-            let end = received.recv_timeout(PATIENCE).unwrap();
+            let end = received.recv_timeout(TIMEOUT).unwrap();
             assert_eq!(end, Some((true, false)), "{size} bytes, {fields:?}");
         }
     }
@@ -248,7 +248,7 @@ fn an_end_that_is_too_long_to_hold_back_is_followed() {
     let mut old = Conn::open(gate.port);
     old.send(head("PUT", "/orders/1", Some(33), Some(1 << 20), &fields))
         .send("!".to_owned() + &" ".repeat(170_000));
-    let store = at_work.recv_timeout(PATIENCE).unwrap();
+    let store = at_work.recv_timeout(TIMEOUT).unwrap();
     assert_new_holder_waits(&gate, "a long end");
     assert_cut(&old.reply(), "unknown");
     assert_answer_settles(&gate, store);

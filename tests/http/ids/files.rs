@@ -15,7 +15,7 @@ fn said(listener: &str, rule: &str) -> String {
 }
 
 #[test]
-fn a_mistake_is_refused_with_its_cure() {
+fn a_mistake_is_refused_with_its_hint() {
     let path = |path: &str, resource: &str| format!("match: {{ path: '{path}' }}, resource: '{resource}'");
     let capture = |keys: &str| format!("match: {{ path: /a }}, resource: 'o/{{id}}', captures: {{ {keys} }}");
     for (listener, rule, wanted) in [

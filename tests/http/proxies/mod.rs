@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::Receiver;
 
 use crate::harness::gate::{
-    Ask, Front, Gate, OK, PATIENCE, RULE, RawBackend, Reply, Request, Setup, api, ask, put, rule_with,
+    Ask, Front, Gate, OK, RULE, RawBackend, Reply, Request, Setup, TIMEOUT, api, ask, put, rule_with,
 };
 
 const TRUSTED: &str = "trusted_proxies: [127.0.0.1, 10.0.0.0/8]";
@@ -64,7 +64,7 @@ impl Scene {
     /// All lines of `X-Forwarded-For` in the store's next request, as one list.
     #[track_caller]
     fn next_hops(&self) -> String {
-        let (request, _) = self.arrived.recv_timeout(PATIENCE).unwrap();
+        let (request, _) = self.arrived.recv_timeout(TIMEOUT).unwrap();
         let fields = request.lines.iter().filter_map(|line| line.split_once(':'));
         let hops = fields.filter(|(name, _)| name.eq_ignore_ascii_case("x-forwarded-for"));
         hops.map(|(_, value)| value.trim()).collect::<Vec<_>>().join(", ")

@@ -124,7 +124,7 @@ fn old_names_move_with_the_marks() {
 }
 
 #[test]
-fn a_gate_does_not_serve_with_a_damaged_memo() {
+fn a_gate_does_not_serve_with_a_damaged_metadata_list() {
     let stage = Stage::new();
     let mut gate = Setup::default().start(stage.stub.port);
     gate.stop();
@@ -154,7 +154,7 @@ fn names_that_can_not_be_saved_give_a_warning_and_are_saved_later() {
 }
 
 #[test]
-fn the_last_release_runs_on_a_store_with_memos_and_leaves_them() {
+fn the_last_release_runs_on_a_store_with_metadata_lists_and_leaves_them() {
     let Some((older, _)) = older_program() else { return };
     let stage = Stage::new();
     for setup in [

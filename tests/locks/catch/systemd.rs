@@ -40,7 +40,7 @@ fn in_unit(settings: &[&str], way: &str, script: &str) -> Command {
 
 #[test]
 fn catch_works_under_a_system_call_filter_or_names_the_line_that_it_needs() {
-    const CURE: &str = "SystemCallFilter=seccomp";
+    const HINT: &str = "SystemCallFilter=seccomp";
     let node = echo();
     let (gate, catch) = gate_for(&[node.port]);
     let script = format!("python3 -c \"$JOB\" prepared {}", node.port);
@@ -52,11 +52,11 @@ fn catch_works_under_a_system_call_filter_or_names_the_line_that_it_needs() {
     ] {
         // Since systemd 257, @system-service has this call.
         let mut settings = vec![SERVICE, "SystemCallFilter=~seccomp", more];
-        assert_ends(job(&settings), 125, CURE);
-        settings.push(CURE);
+        assert_ends(job(&settings), 125, HINT);
+        settings.push(HINT);
         assert_eq!(job(&settings), (0, String::new()));
     }
-    let without_memory = job(&[SERVICE, CURE, "SystemCallFilter=~process_vm_readv"]);
+    let without_memory = job(&[SERVICE, HINT, "SystemCallFilter=~process_vm_readv"]);
     assert_ends(without_memory, 125, "SystemCallFilter=process_vm_readv");
     assert_eq!((sessions(&gate), node.came().len()), (3, 3));
 }

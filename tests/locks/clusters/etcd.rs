@@ -48,7 +48,7 @@ fn a_keep_alive_of_a_replaced_leader_renews_nothing() {
     let at = |ms| sleep_until(began + Duration::from_millis(ms));
     members.etcd.stop(leader);
     members.etcd.cut_off(Some(leader));
-    network.set(Mode::HoldAnswers);
+    network.set(Mode::HoldResponses);
     // The holder renews after 10 s.
     at(10_100);
     members.etcd.resume(leader);

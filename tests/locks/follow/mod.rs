@@ -130,7 +130,7 @@ impl Drop for Follower {
 }
 
 #[test]
-fn wrong_arguments_are_refused_with_their_cure() {
+fn wrong_arguments_are_refused_with_their_hint() {
     let closed = format!("etcd://127.0.0.1:{}/a", crate::harness::backends::free_port());
     for (arguments, text) in [
         (format!("--follow {closed}"), "--identity"),

@@ -77,10 +77,10 @@ impl Scene {
             .env("ETCDCTL_API", "3");
         let hold = hold.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut hold = hold.stderr(log.reopen().unwrap()).spawn().unwrap();
-        let answers = BufReader::new(hold.stdout.take().unwrap());
+        let responses = BufReader::new(hold.stdout.take().unwrap());
         let mut contender = Contender {
             hold,
-            answers,
+            responses,
             log,
             pid: None,
         };
@@ -202,7 +202,7 @@ impl Scene {
 /// `hold` with a contender that answers each line with a line. Both are killed when it is dropped.
 pub struct Contender {
     hold: Child,
-    answers: BufReader<ChildStdout>,
+    responses: BufReader<ChildStdout>,
     log: NamedTempFile,
     /// The contender's process, and its group.
     pid: Option<i32>,
@@ -215,10 +215,14 @@ impl Contender {
 
     #[track_caller]
     pub fn answer(&mut self) -> String {
-        let mut answer = String::new();
-        self.answers.read_line(&mut answer).unwrap();
-        assert!(answer.ends_with('\n'), "the contender has ended: {}", self.log());
-        answer.trim().to_owned()
+        let mut response = String::new();
+        self.responses.read_line(&mut response).unwrap();
+        assert!(
+            response.ends_with('\n'),
+            "the contender has ended: {}",
+            self.log()
+        );
+        response.trim().to_owned()
     }
 
     #[track_caller]

@@ -165,7 +165,7 @@ fn flags_alone_must_be_complete_and_fit_together() {
 }
 
 #[test]
-fn a_program_that_is_there_but_does_not_start_gets_its_cure() {
+fn a_program_that_is_there_but_does_not_start_gets_its_hint() {
     let folder = Folder::with(format!("{LOCK}command: [nightly-job]\n")).and("nightly-job", "");
     assert_ends(folder.hold(""), 127, "write ./nightly-job");
     let folder = folder.and("crlf", "#!/bin/sh\r\ntrue\r\n");

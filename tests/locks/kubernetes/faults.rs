@@ -16,7 +16,7 @@ use crate::locks::hold::hold;
 use crate::locks::names::assert_ends;
 
 pub const ALL: &[Scenario] = &[
-    ("a write whose answer is lost is found again", lost_answers),
+    ("a write whose answer is lost is found again", lost_responses),
     ("a short outage is no loss", outage),
     ("the context stays the same during a job", context),
     ("a Lease that can't be a lock is refused", refusals),
@@ -101,28 +101,28 @@ impl Proxy<'_> {
                 (reply.status, reply.json())
             };
             let fault = fault.flatten().unwrap_or(Fault::None);
-            let (status, mut answer) = match fault {
+            let (status, mut response) = match fault {
                 Fault::Status(status) => (status, Value::Null),
                 _ => pass(),
             };
             match fault {
                 Fault::Lost => return None,
                 Fault::Silent => return reader.read(&mut [0]).ok().map(drop),
-                Fault::Edit(edit) => edit(&mut answer),
+                Fault::Edit(edit) => edit(&mut response),
                 Fault::None | Fault::Status(_) => {}
             }
-            let answer = answer.to_string();
+            let response = response.to_string();
             write!(
                 stream,
-                "HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{answer}",
-                answer.len()
+                "HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{response}",
+                response.len()
             )
             .ok()?;
         }
     }
 }
 
-fn lost_answers(cluster: &Kubernetes) {
+fn lost_responses(cluster: &Kubernetes) {
     Proxy::run(cluster, "lost", |proxy, url| {
         let mut last = 0;
         for fault in [Fault::Lost, Fault::Silent] {

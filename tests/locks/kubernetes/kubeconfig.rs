@@ -207,7 +207,7 @@ fn a_wrong_kubeconfig_sends_nothing_and_shows_no_secret() {
     let stub = server(&pki, "server", false);
     let growing = (1..30).map(|n| format!("k{n}: &a{n} [*a{0}, *a{0}]\n", n - 1));
     let cluster = |keys: &str| kubeconfig(keys, "token: hunter2");
-    for (text, cure) in [
+    for (text, hint) in [
         (
             cluster("server: 'https://ADDRESS', insecure-skip-tls-verify: false"),
             "certificate-authority",
@@ -252,7 +252,7 @@ fn a_wrong_kubeconfig_sends_nothing_and_shows_no_secret() {
             "no valid kubeconfig",
         ),
     ] {
-        assert_ends(with_files(job(), &pki, stub.port, &[text]), 125, &[cure]);
+        assert_ends(with_files(job(), &pki, stub.port, &[text]), 125, &[hint]);
     }
     assert!(stub.look(|state| state.arrived.is_empty()));
 }

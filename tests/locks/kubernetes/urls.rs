@@ -13,12 +13,12 @@ fn without_credentials(mut command: Command, home: &tempfile::TempDir) -> Comman
 }
 
 #[test]
-fn a_wrong_url_or_kubeconfig_is_refused_with_its_cure() {
+fn a_wrong_url_or_kubeconfig_is_refused_with_its_hint() {
     let home = tempfile::tempdir().unwrap();
     let broken = home.path().join("broken");
     fs::write(&broken, "users: [{ name: a, user: { token: hunter2 }").unwrap();
     let with_broken = format!("default/a?kubeconfig={}", broken.display());
-    for (rest, cure) in [
+    for (rest, hint) in [
         ("default:6443/a", "no host, port or login"),
         ("me:hunter2@default/a", "no host, port or login"),
         ("a,b/a", "no host, port or login"),
@@ -37,7 +37,7 @@ fn a_wrong_url_or_kubeconfig_is_refused_with_its_cure() {
         (&with_broken, "no valid kubeconfig"),
     ] {
         let command = hold(&format!("kubernetes://{rest}"), &[], "true");
-        assert_ends(without_credentials(command, &home), 125, &[cure]);
+        assert_ends(without_credentials(command, &home), 125, &[hint]);
     }
 }
 

@@ -1,10 +1,10 @@
 //! Locks in Redis as people run it: with logins, TLS, other libraries, Sentinel and Cluster.
 
+mod faults;
 mod logins;
 mod neighbours;
 mod redisson;
 mod several;
-mod troubles;
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};

@@ -188,12 +188,12 @@ fn assert_missing_rights_are_named(database: &Database) {
     assert_eq!(holder.finish().0, 0);
     database.sql("DROP TABLE fencegate_runs");
     let lock = format!("{service}?lock=new");
-    apply_cure(database, &Hold::of(&lock).lease());
+    apply_hint(database, &Hold::of(&lock).lease());
     assert_eq!(status(&Lock::lasting(lock), &["--max-age", "1h"]).0, 0);
 }
 
 /// The end of the error is all that the administrator has to run.
-fn apply_cure(database: &Database, hold: &Hold) {
+fn apply_hint(database: &Database, hold: &Hold) {
     let (code, said) = hold.spawn(&["--wait", "20s"]).finish();
     assert_eq!(code, 125, "{said}");
     database.sql(said.rsplit_once(", run: ").expect(&said).1);
@@ -216,6 +216,6 @@ fn roles_with_schemas_of_their_own_see_one_lease() {
     assert_eq!(holder.finish().0, 0);
 
     database.sql("DROP SCHEMA me, job CASCADE");
-    apply_cure(&database, &Hold::of(&other));
+    apply_hint(&database, &Hold::of(&other));
     Hold::of(&other).lease().number();
 }

@@ -267,7 +267,7 @@ fn assert_outlasts_limits(database: &Database, disturb: &[&dyn Fn()]) {
 /// Each answer of the server comes so late.
 fn assert_works_from_afar(database: &Database, options: &str, delay: Duration) {
     let network = Forwarder::before(database.port());
-    network.set(Mode::LateAnswers(delay));
+    network.set(Mode::LateResponses(delay));
     let address = network.endpoint().replace("http://", "");
     let near = format!("{}?{options}", url(database));
     let far = near.replace(&database.address(), &address);

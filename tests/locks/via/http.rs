@@ -59,7 +59,7 @@ fn answers_are_matched_with_their_requests_byte_by_byte_with_a_stub_gate() {
     let gate = RawBackend::start(|_, mut reader, mut writer| {
         while let Ok(Some((request, _))) = read_request(&mut reader) {
             let len = REFUSAL.len();
-            let answer = match &*request.target {
+            let response = match &*request.target {
                 "/head" => format!("HTTP/1.1 200 OK\r\nContent-Length: {len}\r\n\r\n"),
                 "/body" => format!(
                     "HTTP/1.1 103 Hints\r\n\r\nHTTP/1.1 412 No\r\nContent-Length: {len}\r\n\r\n{REFUSAL}"
@@ -67,7 +67,7 @@ fn answers_are_matched_with_their_requests_byte_by_byte_with_a_stub_gate() {
                 "/later" => REFUSAL.replace("stale-token", "draining"),
                 _ => REFUSAL.to_owned(),
             };
-            answer.bytes().for_each(|byte| drop(writer.write_all(&[byte])));
+            response.bytes().for_each(|byte| drop(writer.write_all(&[byte])));
         }
     });
     let harmless = [
@@ -99,7 +99,7 @@ fn urls_are_translated_in_both_directions_with_a_stub_store() {
             let gate = format!("http://{}", request.field("host").unwrap());
             let xml = format!("<D:href>{gate}/orders/a</D:href><D:x>{gate}/</D:x>");
             let (one, two) = xml.split_at(12);
-            let answer = match &*request.target {
+            let response = match &*request.target {
                 "/orders/old" => {
                     format!("307 Moved\r\nLocation: {gate}/orders/new\r\nContent-Length: 0\r\n\r\n")
                 }
@@ -118,7 +118,9 @@ fn urls_are_translated_in_both_directions_with_a_stub_store() {
                     )
                 }
             };
-            writer.write_all(format!("HTTP/1.1 {answer}").as_bytes()).unwrap();
+            writer
+                .write_all(format!("HTTP/1.1 {response}").as_bytes())
+                .unwrap();
         }
     });
     let gate = Setup::default().front(Front::Http1).start(store.port);

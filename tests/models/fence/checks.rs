@@ -5,7 +5,7 @@
 //! itself.
 
 use fencegate::base::Token;
-use fencegate::decide::fence::{Claim, Comparison, Core, Step};
+use fencegate::decide::fence::{Claim, ClaimComparison, FenceCore, FenceStep};
 use stateright::{Model, Property};
 
 use super::world::{End, Fence, Phase, State, World};
@@ -31,7 +31,7 @@ pub const MAX_STEP: &str = "max_step";
 /// A refused request raises nothing (S7, S12).
 pub const RAISES_NOTHING: &str = "a refused request raises nothing";
 /// The door and the core give the same answers, and a core at rest can be made from its door alone.
-pub const DOOR_AND_CORE: &str = "the door and the core agree";
+pub const FAST_PATH_AND_CORE: &str = "the door and the core agree";
 /// The fence doesn't ask the ledger again for a change that is already durable. Otherwise a raise would never
 /// end.
 pub const ASKS_ONCE: &str = "a durable change is not written again";
@@ -81,8 +81,8 @@ pub fn properties(world: &World) -> Vec<Property<World>> {
         Property::always(RAISES_NOTHING, |_, s: &State| s.never_broke(RAISES_NOTHING)),
         Property::always(MAX_STEP, |_, s: &State| s.never_broke(MAX_STEP)),
         Property::always(ASKS_ONCE, |_, s: &State| s.never_broke(ASKS_ONCE)),
-        Property::always(DOOR_AND_CORE, |_, s: &State| {
-            s.fences.iter().all(door_matches_core)
+        Property::always(FAST_PATH_AND_CORE, |_, s: &State| {
+            s.fences.iter().all(fast_path_matches_core)
         }),
         Property::always(RAISES_CONTINUE, |_, s: &State| {
             (0..s.fences.len()).all(|at| raise_will_continue(s, at))
@@ -121,21 +121,21 @@ fn older_have_settled(state: &State) -> bool {
     })
 }
 
-fn door_matches_core(fence: &Fence) -> bool {
+fn fast_path_matches_core(fence: &Fence) -> bool {
     let tokens = (0..5).map(|t| Claim::Token(Token(t)));
     let without = [true, false].map(|until_fenced| Claim::Without { until_fenced });
     tokens
         .chain(without)
-        .all(|claim| fence.door.admits(claim) == (fence.core.compare(claim) == Comparison::Equal))
-        && (!fence.core.is_at_rest() || fence.core == Core::at_rest(&fence.door))
+        .all(|claim| fence.fast_path.admits(claim) == (fence.core.compare(claim) == ClaimComparison::Equal))
+        && (!fence.core.is_at_rest() || fence.core == FenceCore::at_rest(&fence.fast_path))
 }
 
 fn raise_will_continue(state: &State, at: usize) -> bool {
     let fence = &state.fences[at];
     match fence.core.step() {
-        Step::Open => true,
-        Step::Committing { .. } => fence.persisting.is_some(),
-        Step::Draining | Step::Unstored { .. } => {
+        FenceStep::Open => true,
+        FenceStep::Committing { .. } => fence.persisting.is_some(),
+        FenceStep::Draining | FenceStep::Unstored { .. } => {
             let mut flights = state.flights.iter();
             !fence.timers.is_empty()
                 || flights.any(|f| f.phase == Phase::Committed && f.counted & (1 << at) != 0)
@@ -148,13 +148,13 @@ fn waiters_wake(world: &World, state: &State) -> bool {
     !both.any(|(request, flight)| {
         let mut fences = state.fences.iter().zip(&request.claims);
         flight.phase == Phase::Waiting { woken: false }
-            && fences.all(|(f, claim)| claim.is_none() || f.core.step() == Step::Open)
+            && fences.all(|(f, claim)| claim.is_none() || f.core.step() == FenceStep::Open)
     })
 }
 
 fn all_ends(world: &World, state: &State) -> bool {
     let ended = state.flights.iter().all(|f| matches!(f.phase, Phase::Ended(_)));
-    let rests = |f: &Fence| f.core.step() == Step::Open && f.resetting.is_none();
+    let rests = |f: &Fence| f.core.step() == FenceStep::Open && f.resetting.is_none();
     let open = state.fences.iter().all(rests);
     if (ended && open) || state.broken != 0 {
         return true;

@@ -3,7 +3,9 @@
 //! Each [`Mutant`] changes one place of the correct shell. `truth.rs` judges the results.
 
 use fencegate::base::Token;
-use fencegate::decide::fence::{Arrival, Claim, Core, Door, Effects, Party, Persist, Step, arrive};
+use fencegate::decide::fence::{
+    ArrivalDecision, Claim, FastPath, FenceCore, FenceEffects, FenceStep, LockedFence, PersistRequest, arrive,
+};
 use smallvec::SmallVec;
 
 use super::checks::{ASKS_ONCE, RAISES_NOTHING};
@@ -30,10 +32,10 @@ impl World {
             .any(|(b, f)| *b != f.core.highest());
         let refused = matches!(
             arrival,
-            Arrival::Stale { .. }
-                | Arrival::Missing { .. }
-                | Arrival::StepTooLarge { .. }
-                | Arrival::Overloaded
+            ArrivalDecision::Stale { .. }
+                | ArrivalDecision::Missing { .. }
+                | ArrivalDecision::StepTooLarge { .. }
+                | ArrivalDecision::Overloaded
         );
         if raised && (refused || !may_wait) {
             state.note_broken(RAISES_NOTHING);
@@ -46,50 +48,59 @@ impl World {
     }
 
     /// Calls the real [`arrive`] with the request's claims on these fences.
-    pub fn arrive_at(&self, state: &mut State, at: usize, fences: &[usize], may_wait: bool) -> Arrival {
+    pub fn arrive_at(
+        &self,
+        state: &mut State,
+        at: usize,
+        fences: &[usize],
+        may_wait: bool,
+    ) -> ArrivalDecision {
         let (now, hold) = (state.now, state.hold);
         let mut places: SmallVec<[usize; 2]> = SmallVec::new();
-        let mut parties: SmallVec<[Party; 2]> = SmallVec::new();
+        let mut parties: SmallVec<[LockedFence; 2]> = SmallVec::new();
         for (place, fence) in state.fences.iter_mut().enumerate() {
             if let (Some(claim), true) = (self.requests[at].claims[place], fences.contains(&place)) {
                 places.push(place);
-                parties.push(Party {
+                parties.push(LockedFence {
                     core: &mut fence.core,
-                    door: &fence.door,
+                    door: &fence.fast_path,
                     claim,
                     max_step: self.requests[at]
                         .max_step
                         .filter(|_| !self.breaks(Mutant::IgnoresMaxStep)),
-                    effects: Effects::default(),
+                    effects: FenceEffects::default(),
                 });
             }
         }
         if parties.iter().all(|party| party.door.admits(party.claim)) {
-            return Arrival::Admitted; // the gate's fast path
+            return ArrivalDecision::Admitted; // the gate's fast path
         }
         let arrival = arrive(&mut parties, may_wait, now, hold);
-        let effects: SmallVec<[Effects; 2]> = parties.into_iter().map(|party| party.effects).collect();
+        let effects: SmallVec<[FenceEffects; 2]> = parties.into_iter().map(|party| party.effects).collect();
         for (place, effects) in places.into_iter().zip(effects) {
             self.perform(state, place, effects);
         }
         arrival
     }
 
-    pub fn arrive_one_at_a_time(&self, state: &mut State, at: usize, may_wait: bool) -> Arrival {
+    pub fn arrive_one_at_a_time(&self, state: &mut State, at: usize, may_wait: bool) -> ArrivalDecision {
         let first = self.arrive_at(state, at, &[0], may_wait);
-        if matches!(first, Arrival::Stale { .. } | Arrival::Missing { .. }) {
+        if matches!(
+            first,
+            ArrivalDecision::Stale { .. } | ArrivalDecision::Missing { .. }
+        ) {
             return first;
         }
         match self.arrive_at(state, at, &[1], may_wait) {
-            Arrival::Admitted => first,
+            ArrivalDecision::Admitted => first,
             second => second,
         }
     }
 
-    pub fn apply(&self, state: &mut State, at: usize, arrival: Arrival) {
+    pub fn apply(&self, state: &mut State, at: usize, arrival: ArrivalDecision) {
         let read = self.requests[at].read;
         state.flights[at].phase = match arrival {
-            Arrival::Admitted => {
+            ArrivalDecision::Admitted => {
                 self.judge_forwarded(state, at);
                 if read {
                     Phase::Ended(End::Forwarded)
@@ -97,24 +108,24 @@ impl World {
                     Phase::Admitted
                 }
             }
-            Arrival::Waits { .. } if read && self.breaks(Mutant::ReadsDontDrain) => {
+            ArrivalDecision::Waits { .. } if read && self.breaks(Mutant::ReadsDontDrain) => {
                 self.judge_forwarded(state, at);
                 Phase::Ended(End::Forwarded)
             }
-            Arrival::Waits { .. } => Phase::Waiting { woken: false },
-            Arrival::Stale { .. } if self.lets_lower_pass(state, at) => Phase::Admitted,
-            Arrival::Stale { .. } | Arrival::Missing { .. } | Arrival::StepTooLarge { .. } => {
-                Phase::Ended(End::Refused)
-            }
-            Arrival::Overloaded | Arrival::Unstored => Phase::Ended(End::Unavailable),
+            ArrivalDecision::Waits { .. } => Phase::Waiting { woken: false },
+            ArrivalDecision::Stale { .. } if self.lets_lower_pass(state, at) => Phase::Admitted,
+            ArrivalDecision::Stale { .. }
+            | ArrivalDecision::Missing { .. }
+            | ArrivalDecision::StepTooLarge { .. } => Phase::Ended(End::Refused),
+            ArrivalDecision::Overloaded | ArrivalDecision::Unstored => Phase::Ended(End::Unavailable),
         };
     }
 
     pub fn lets_lower_pass(&self, state: &State, at: usize) -> bool {
         let fence = &state.fences[0];
-        let mark = fence.door.mark().map(Claim::Token);
+        let mark = fence.fast_path.mark().map(Claim::Token);
         self.breaks(Mutant::AdmitsLowerWhileRaiseWaits)
-            && fence.core.step() != Step::Open
+            && fence.core.step() != FenceStep::Open
             && mark == self.requests[at].claims[0]
     }
 
@@ -129,7 +140,7 @@ impl World {
             if counted != 0 && self.breaks(Mutant::CommitsFirstFenceOnly) {
                 continue;
             }
-            if !fence.door.commit(claim) {
+            if !fence.fast_path.commit(claim) {
                 fits = false;
                 break;
             }
@@ -187,10 +198,10 @@ impl World {
             let (now, hold) = (state.now, state.hold);
             let fence = &mut state.fences[place];
             if counted & 1 << place != 0
-                && fence.door.settle()
+                && fence.fast_path.settle()
                 && !self.breaks(Mutant::LastFlightDoesNotAdvance)
             {
-                let effects = fence.core.advance(&fence.door, now, hold);
+                let effects = fence.core.advance(&fence.fast_path, now, hold);
                 self.perform(state, place, effects);
             }
         }
@@ -211,16 +222,16 @@ impl World {
         for place in 0..state.fences.len() {
             let fence = &mut state.fences[place];
             if counted & 1 << place != 0 {
-                let effects = fence.core.doubt(&fence.door, later(now, doubt), now, hold);
+                let effects = fence.core.doubt(&fence.fast_path, later(now, doubt), now, hold);
                 self.perform(state, place, effects);
             }
         }
     }
 }
 
-pub fn turned_away(arrival: Arrival) -> Arrival {
+pub fn turned_away(arrival: ArrivalDecision) -> ArrivalDecision {
     match arrival {
-        Arrival::Waits { .. } => Arrival::Overloaded,
+        ArrivalDecision::Waits { .. } => ArrivalDecision::Overloaded,
         other => other,
     }
 }
@@ -241,7 +252,7 @@ impl World {
         if persist.reset && fence.resetting == Some(persist.token) {
             fence.resetting = None;
         }
-        let effects = fence.core.durable(&fence.door, true, now, hold);
+        let effects = fence.core.durable(&fence.fast_path, true, now, hold);
         if effects.persist == Some(persist) {
             state.note_broken(ASKS_ONCE);
         }
@@ -260,7 +271,7 @@ impl World {
             write_to_ledger(fence, persist);
         }
         let stored = self.breaks(Mutant::TakesFailureForStored);
-        let effects = fence.core.durable(&fence.door, stored, now, hold);
+        let effects = fence.core.durable(&fence.fast_path, stored, now, hold);
         self.perform(state, at, effects);
     }
 
@@ -268,12 +279,12 @@ impl World {
         let (now, hold) = (state.now, state.hold);
         let fence = &mut state.fences[at];
         fence.timers.retain(|due| *due > now);
-        let effects = fence.core.advance(&fence.door, now, hold);
+        let effects = fence.core.advance(&fence.fast_path, now, hold);
         self.perform(state, at, effects);
     }
 
     /// Carries out the effects of a transition.
-    pub fn perform(&self, state: &mut State, at: usize, effects: Effects) {
+    pub fn perform(&self, state: &mut State, at: usize, effects: FenceEffects) {
         let fence = &mut state.fences[at];
         if let Some(persist) = effects.persist {
             assert!(
@@ -307,7 +318,7 @@ impl World {
         let fence = &mut state.fences[place];
         fence.seen = Some(token);
         fence.resetting = Some(token);
-        let effects = fence.core.reset(&fence.door, token, now, hold);
+        let effects = fence.core.reset(&fence.fast_path, token, now, hold);
         self.perform(state, place, effects);
     }
 }
@@ -317,9 +328,9 @@ pub fn reset_at_once(state: &mut State, place: usize, token: Token) {
         flight.counted &= !(1 << place);
     }
     let fence = &mut state.fences[place];
-    write_to_ledger(fence, Persist { token, reset: true });
+    write_to_ledger(fence, PersistRequest { token, reset: true });
     fence.persisting = None;
     fence.seen = Some(token);
-    fence.door = Door::new(Some(token));
-    fence.core = Core::at_rest(&fence.door);
+    fence.fast_path = FastPath::new(Some(token));
+    fence.core = FenceCore::at_rest(&fence.fast_path);
 }

@@ -28,9 +28,9 @@ pub enum Action {
     /// A write takes effect at the backend.
     TakesEffect(usize),
     /// The backend answers. Its work on the request is then done (A2).
-    Answer(usize),
+    Response(usize),
     /// The connection is lost after the commit point.
-    LoseAnswer(usize),
+    LoseResponse(usize),
     /// The ledger has written the change of this fence.
     Stored(usize),
     /// The ledger doesn't know the result of a write. `written` is the true result, which a restart finds.
@@ -97,12 +97,12 @@ impl Model for World {
                 lose_connection(&mut state, at, self.settle_after(last.run));
             }
             Action::TakesEffect(at) => take_effect(&mut state, at),
-            Action::Answer(at) => {
+            Action::Response(at) => {
                 state.flights[at].sent = None;
                 state.flights[at].phase = Phase::Ended(End::Forwarded);
                 self.settle(&mut state, at);
             }
-            Action::LoseAnswer(at) => self.lose_answer(&mut state, at),
+            Action::LoseResponse(at) => self.lose_answer(&mut state, at),
             Action::Stored(at) => self.stored(&mut state, at),
             Action::NotStored { fence, written } => self.not_stored(&mut state, fence, written),
             Action::Timer(at) => self.timer(&mut state, at),
@@ -148,7 +148,7 @@ impl World {
                 }
             }
             Phase::Committed => {
-                actions.extend([Action::Answer(at), Action::LoseAnswer(at)]);
+                actions.extend([Action::Response(at), Action::LoseResponse(at)]);
                 if self.breaks(Mutant::ForgetsWhenClientLeaves) {
                     actions.push(Action::ClientLeaves(at));
                 }
@@ -183,7 +183,7 @@ impl World {
 
     /// Whether a stop at this moment counts as clean (S10).
     fn is_clean(&self, state: &State) -> bool {
-        let settled = state.fences.iter().all(|f| f.door.committed() == 0);
+        let settled = state.fences.iter().all(|f| f.fast_path.committed() == 0);
         let known = state.fences.iter().all(|f| f.core.in_doubt(state.now) == 0);
         (settled || self.breaks(Mutant::CleanInFlight))
             && (known || self.breaks(Mutant::CleanInDoubt))

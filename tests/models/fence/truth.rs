@@ -2,7 +2,7 @@
 //! shell can't see it.
 
 use fencegate::base::Moment;
-use fencegate::decide::fence::{Arrival, Claim, Persist};
+use fencegate::decide::fence::{ArrivalDecision, Claim, PersistRequest};
 
 use super::checks::{F1, F2, F3, MAX_STEP, PROMISE, S1, S3};
 use super::mutants::Mutant;
@@ -49,7 +49,7 @@ pub fn tick(state: &mut State) {
 }
 
 /// Writes a change to the ledger. A raise never lowers the mark.
-pub fn write_to_ledger(fence: &mut Fence, persist: Persist) {
+pub fn write_to_ledger(fence: &mut Fence, persist: PersistRequest) {
     if persist.reset {
         fence.ledger.resets += 1;
         fence.ledger.token = Some(persist.token);
@@ -85,21 +85,24 @@ impl World {
             fence.seen = Some(token);
             if self.breaks(Mutant::StoresBeforeDrain) {
                 let reset = false;
-                write_to_ledger(fence, Persist { token, reset });
+                write_to_ledger(fence, PersistRequest { token, reset });
             }
         }
     }
 
     /// On arrival, only requests that are too old may be refused, and those that exceed `max_step`.
-    pub fn judge_refusal(&self, state: &mut State, at: usize, arrival: Arrival) {
-        let refused = matches!(arrival, Arrival::Stale { .. } | Arrival::Missing { .. });
+    pub fn judge_refusal(&self, state: &mut State, at: usize, arrival: ArrivalDecision) {
+        let refused = matches!(
+            arrival,
+            ArrivalDecision::Stale { .. } | ArrivalDecision::Missing { .. }
+        );
         if refused && !self.claims(state, at).any(is_too_old) {
             state.note_broken(S1);
         }
         let too_large = self
             .claims(state, at)
             .any(|claim| self.exceeds_max_step(at, claim));
-        if matches!(arrival, Arrival::StepTooLarge { .. }) && !too_large {
+        if matches!(arrival, ArrivalDecision::StepTooLarge { .. }) && !too_large {
             state.note_broken(S1);
         }
     }
@@ -117,7 +120,7 @@ impl World {
         let has_cause = |(fence, claim): (&Fence, Claim)| {
             let by_reset = fence.resetting.is_some() || fence.ledger.resets > 0;
             // A write without a token is older than the token of any raise that is under way.
-            let by_raise = matches!(claim, Claim::Without { .. }) && fence.door.is_shut();
+            let by_raise = matches!(claim, Claim::Without { .. }) && fence.fast_path.is_shut();
             by_reset || by_raise || is_too_old((fence, claim))
         };
         if !self.claims(state, at).any(has_cause) {
@@ -189,8 +192,9 @@ pub fn check_marks(last: &State, state: &mut State) {
         let ledger_fell = after.ledger < before.ledger;
         let gate_fell = same_run
             && same_resets
-            && (after.core.highest() < before.core.highest() || after.door.mark() < before.door.mark());
-        let start_lost = !same_run && after.door.mark() != after.ledger.token;
+            && (after.core.highest() < before.core.highest()
+                || after.fast_path.mark() < before.fast_path.mark());
+        let start_lost = !same_run && after.fast_path.mark() != after.ledger.token;
         ledger_fell || gate_fell || start_lost
     };
     if last.fences.iter().zip(&state.fences).any(fell) {

@@ -2,7 +2,7 @@
 //! state.
 
 use fencegate::base::{Moment, Token};
-use fencegate::decide::fence::{Claim, Core, Door, Persist};
+use fencegate::decide::fence::{Claim, FastPath, FenceCore, PersistRequest};
 use smallvec::SmallVec;
 
 use super::mutants::Mutant;
@@ -190,12 +190,12 @@ pub struct FaultsLeft {
 /// state. The gate can't see the true state; the checks use it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Fence {
-    pub door: Door,
-    pub core: Core,
+    pub fast_path: FastPath,
+    pub core: FenceCore,
     /// The times at which the shell calls the fence again.
     pub timers: SmallVec<[Moment; 2]>,
     /// The change that the ledger is writing.
-    pub persisting: Option<Persist>,
+    pub persisting: Option<PersistRequest>,
     /// Truth: the mark in the ledger, which a restart finds.
     pub ledger: Rank,
     /// Truth: the newest request that was forwarded.
@@ -210,10 +210,10 @@ pub struct Fence {
 impl Fence {
     /// A fence directly after a start of the gate.
     pub fn restored(ledger: Rank) -> Fence {
-        let door = Door::new(ledger.token);
+        let fast_path = FastPath::new(ledger.token);
         Fence {
-            core: Core::at_rest(&door),
-            door,
+            core: FenceCore::at_rest(&fast_path),
+            fast_path,
             timers: SmallVec::new(),
             persisting: None,
             ledger,

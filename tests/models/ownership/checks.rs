@@ -4,10 +4,10 @@
 //! If a step breaks a rule, [`State::broken`] records it. Rules about a state are checked on the state
 //! itself.
 
-use fencegate::decide::fence::Step;
+use fencegate::decide::fence::FenceStep;
 use stateright::{Model, Property};
 
-use super::world::{End, Phase, State, Tenure, World};
+use super::world::{End, Phase, State, Term, World};
 
 /// The promise: after a request with a token was forwarded, no older write takes effect. Each state is
 /// checked for older writes that may still take effect.
@@ -77,7 +77,7 @@ pub fn properties(world: &World) -> Vec<Property<World>> {
         }),
         Property::always(ALL_ENDS, all_ends),
     ];
-    if world.faults.ends_tenures() {
+    if world.faults.ends_terms() {
         all.push(Property::sometimes(ANOTHER_TAKES_OVER, |_, s: &State| {
             let other = |phase| matches!(phase, Phase::Ended(End::Forwarded(by)) if by != 0);
             s.flights.iter().any(|flight| other(flight.phase))
@@ -120,10 +120,10 @@ impl World {
     /// Whether every request, every raise and every reset has ended, and no instance waits for an answer.
     pub fn is_done(&self, state: &State) -> bool {
         let ended = |phase| matches!(phase, Phase::Ended(_));
-        let rests = |tenure: &Tenure| !tenure.shutting_down && tenure.core.step() == Step::Open;
+        let rests = |term: &Term| !term.shutting_down && term.core.step() == FenceStep::Open;
         state.flights.iter().all(|flight| ended(flight.phase))
             && usize::from(state.faults_left.resets_begun) == self.resets.len()
             && state.network.iter().all(|transaction| transaction.given_up)
-            && state.instances.iter().filter_map(|i| i.tenure()).all(rests)
+            && state.instances.iter().filter_map(|i| i.term()).all(rests)
     }
 }

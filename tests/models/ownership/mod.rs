@@ -1,7 +1,7 @@
 //! Model checks of the ownership: several instances share one store, and every state of small worlds is
 //! explored. The model calls the real functions for ownership and fences in the same way as the gate does.
 //!
-//! The model has no copy of this code: `tenure.rs` calls [`fencegate::decide::owner`], `shell.rs` calls
+//! The model has no copy of this code: `term.rs` calls [`fencegate::decide::owner`], `shell.rs` calls
 //! [`fencegate::decide::fence`], and `truth.rs` judges both by the effects at the backend. Instances are paused,
 //! crash, or lose their connection to the store. Their clocks run at different speeds. Leases end early.
 //! Transactions execute late, without an answer, or never. Each rule is broken once (`mutants.rs`), and the
@@ -12,7 +12,7 @@ mod mutants;
 mod shell;
 mod steps;
 mod store;
-mod tenure;
+mod term;
 mod truth;
 mod world;
 
@@ -77,7 +77,7 @@ fn stop_within_the_overlap() -> World {
 }
 
 /// An owner can no longer be sure of its lease, but the lease still exists. The owner continues.
-fn lapse_and_go_on() -> World {
+fn expire_and_go_on() -> World {
     World {
         faults: Faults {
             pauses: 1,
@@ -91,7 +91,7 @@ fn lapse_and_go_on() -> World {
 }
 
 /// Raises and a reset without an answer from the store.
-fn raises_without_answers() -> World {
+fn raises_without_responses() -> World {
     World {
         faults: Faults {
             timeouts: 2,
@@ -228,12 +228,12 @@ fn the_promise_holds_when_a_lease_ends_early() {
 
 #[test]
 fn an_owner_whose_lease_outlives_its_certainty_goes_on() {
-    explore("lapse and go on", lapse_and_go_on());
+    explore("lapse and go on", expire_and_go_on());
 }
 
 #[test]
-fn raises_without_an_answer_are_neither_done_nor_forgotten() {
-    explore("raises without answers", raises_without_answers());
+fn raises_without_a_response_are_neither_done_nor_forgotten() {
+    explore("raises without answers", raises_without_responses());
     explore("raises across owners", raises_across_owners());
     explore("reset across owners", reset_across_owners());
 }
@@ -245,7 +245,7 @@ fn an_end_hands_over_at_once_only_if_all_is_settled() {
 }
 
 #[test]
-fn who_asks_early_waits_from_the_answer() {
+fn who_asks_early_waits_from_the_response() {
     explore("asks early", asks_early());
 }
 
@@ -282,7 +282,7 @@ fn faults_until(world: World, faults_until: u8) -> World {
 
 #[test]
 fn a_lease_that_is_trusted_for_too_long_is_found() {
-    must_find(Mutant::ValidFromTheAnswer, lost_owner(), &[PROMISE, F5]);
+    must_find(Mutant::ValidFromTheResponse, lost_owner(), &[PROMISE, F5]);
     let world = || faults_until(lost_owner(), 4);
     must_find(Mutant::NoMargin, world(), &[PROMISE, F5]);
     must_find(Mutant::ClockStopsWithTheProcess, world(), &[PROMISE, F1, F5]);
@@ -307,10 +307,14 @@ fn bytes_that_leave_without_ownership_are_found() {
 }
 
 #[test]
-fn a_lapse_that_resets_nothing_or_forgets_it_is_found() {
+fn an_expiry_that_resets_nothing_or_forgets_it_is_found() {
     let world = faults_until(lost_owner(), 4);
     must_find(Mutant::ResetsOnlyWhenToldByStore, world, &[PROMISE, F3]);
-    must_find(Mutant::LapseLeavesNoDoubt, lapse_and_go_on(), &[PROMISE, F3, F4]);
+    must_find(
+        Mutant::ExpiryLeavesNoDoubt,
+        expire_and_go_on(),
+        &[PROMISE, F3, F4],
+    );
 }
 
 #[test]
@@ -356,17 +360,21 @@ fn a_raise_that_compares_too_little_is_found() {
     must_find(Mutant::RaisesWithoutOwnerCompare, raises_across_owners(), &[F4]);
     must_find(
         Mutant::RaisesWithoutRevisionCompare,
-        raises_without_answers(),
+        raises_without_responses(),
         &[F2],
     );
 }
 
 #[test]
-fn a_raise_without_an_answer_that_is_taken_for_anything_is_found() {
+fn a_raise_without_a_response_that_is_taken_for_anything_is_found() {
     must_find(Mutant::TimedOutIsDone, raises_across_owners(), &[PROMISE, S2]);
     must_find(Mutant::TimedOutIsForgotten, raises_across_owners(), &[F1]);
-    must_find(Mutant::RefusedIsDone, raises_without_answers(), &[S2]);
-    must_find(Mutant::RevisionNotUpdated, raises_without_answers(), &[ALL_ENDS]);
+    must_find(Mutant::RefusedIsDone, raises_without_responses(), &[S2]);
+    must_find(
+        Mutant::RevisionNotUpdated,
+        raises_without_responses(),
+        &[ALL_ENDS],
+    );
 }
 
 #[test]
@@ -381,11 +389,11 @@ fn an_owners_key_that_is_deleted_at_the_wrong_time_is_found() {
         ..Faults::default()
     };
     must_find(Mutant::KeyDeletedBeforeDrain, one_end, &[PROMISE, F5]);
-    must_find(Mutant::EndsAnothersTenure, world(), &[PROMISE, F5]);
+    must_find(Mutant::EndsAnothersTerm, world(), &[PROMISE, F5]);
 }
 
 #[test]
 fn writes_that_never_flow_again_are_found() {
     must_find(Mutant::NeverTakesOver, faults_until(lost_owner(), 4), &[ALL_ENDS]);
-    must_find(Mutant::NeverRegains, lapse_and_go_on(), &[ALL_ENDS]);
+    must_find(Mutant::NeverRegains, expire_and_go_on(), &[ALL_ENDS]);
 }

@@ -1,4 +1,4 @@
-//! Faults of the shell. `shell.rs`, `tenure.rs` and `store.rs` check for them at the place that each fault
+//! Faults of the shell. `shell.rs`, `term.rs` and `store.rs` check for them at the place that each fault
 //! changes.
 
 /// One fault.
@@ -6,7 +6,7 @@
 pub enum Mutant {
     // ---- staying the owner
     /// The lease counts from the answer to a renewal, and not from its request.
-    ValidFromTheAnswer,
+    ValidFromTheResponse,
     /// There is no margin for clocks with different speeds.
     NoMargin,
     /// The clock stops while the process is paused.
@@ -19,7 +19,7 @@ pub enum Mutant {
     /// over.
     ResetsOnlyWhenToldByStore,
     /// Writes whose connections were reset after a lapse don't count as in doubt.
-    LapseLeavesNoDoubt,
+    ExpiryLeavesNoDoubt,
     /// After a lapse, an owner renews its lease, but never serves again.
     NeverRegains,
     /// The process may be paused between the check at the commit point and the system call.
@@ -81,5 +81,5 @@ pub enum Mutant {
     /// An instance that stops with unsettled writes sets the marker to clean.
     UncleanEndWritesClean,
     /// The last transaction also deletes the owner's key of another instance.
-    EndsAnothersTenure,
+    EndsAnothersTerm,
 }

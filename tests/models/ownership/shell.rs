@@ -2,18 +2,18 @@
 //!
 //! Each [`Mutant`] changes one place of the correct shell. `truth.rs` judges the results.
 
-use fencegate::decide::fence::{Arrival, Claim, Effects, Party, arrive};
+use fencegate::decide::fence::{ArrivalDecision, Claim, FenceEffects, LockedFence, arrive};
 
 use super::mutants::Mutant;
 use super::truth::{judge_forwarded, lose_connection, send};
-use super::world::{End, Operation, Phase, State, Tenure, Transaction, World};
+use super::world::{End, Operation, Phase, State, Term, Transaction, World};
 
 impl World {
     /// Whether this instance knows that it is the owner, and so may send fenced requests.
     pub fn knows_it_owns(&self, state: &State, instance: usize) -> bool {
         let now = self.clock(state, instance);
-        let tenure = state.instances[instance].tenure();
-        tenure.is_some_and(|tenure| tenure.validity.holds(now))
+        let term = state.instances[instance].term();
+        term.is_some_and(|term| term.validity.holds(now))
     }
 
     /// A request arrives, or is compared again after a wait.
@@ -24,34 +24,36 @@ impl World {
         }
         let arrival = self.compare(state, request, instance);
         state.flights[request].phase = match arrival {
-            Arrival::Admitted if self.requests[request].read => {
+            ArrivalDecision::Admitted if self.requests[request].read => {
                 judge_forwarded(self, state, request, instance);
                 Phase::Ended(End::Forwarded(instance))
             }
-            Arrival::Admitted => Phase::Admitted(instance),
-            Arrival::Waits { .. } => Phase::Waiting(instance),
-            Arrival::Stale { .. } => Phase::Ended(End::Refused),
-            Arrival::Unstored => Phase::Ended(End::Unavailable),
-            Arrival::Missing { .. } | Arrival::StepTooLarge { .. } | Arrival::Overloaded => {
+            ArrivalDecision::Admitted => Phase::Admitted(instance),
+            ArrivalDecision::Waits { .. } => Phase::Waiting(instance),
+            ArrivalDecision::Stale { .. } => Phase::Ended(End::Refused),
+            ArrivalDecision::Unstored => Phase::Ended(End::Unavailable),
+            ArrivalDecision::Missing { .. }
+            | ArrivalDecision::StepTooLarge { .. }
+            | ArrivalDecision::Overloaded => {
                 unreachable!("each request here has a token, has no max_step, and may wait")
             }
         };
     }
 
-    fn compare(&self, state: &mut State, request: usize, instance: usize) -> Arrival {
+    fn compare(&self, state: &mut State, request: usize, instance: usize) -> ArrivalDecision {
         let now = self.clock(state, instance);
         let claim = self.claim(request);
-        let tenure = owned(state, instance);
-        if tenure.door.admits(claim) {
-            return Arrival::Admitted; // the gate's fast path
+        let term = owned(state, instance);
+        if term.fast_path.admits(claim) {
+            return ArrivalDecision::Admitted; // the gate's fast path
         }
-        let hold = tenure.hold;
-        let mut parties = [Party {
-            core: &mut tenure.core,
-            door: &tenure.door,
+        let hold = term.hold;
+        let mut parties = [LockedFence {
+            core: &mut term.core,
+            door: &term.fast_path,
             claim,
             max_step: None,
-            effects: Effects::default(),
+            effects: FenceEffects::default(),
         }];
         let arrival = arrive(&mut parties, true, now, hold);
         let effects = parties[0].effects;
@@ -76,7 +78,7 @@ impl World {
             return;
         }
         let claim = self.claim(request);
-        if !owned(state, instance).door.commit(claim) {
+        if !owned(state, instance).fast_path.commit(claim) {
             state.flights[request].phase = Phase::Ended(End::Refused);
         } else if self.breaks(Mutant::PausedAfterTheCheck) {
             state.flights[request].phase = Phase::PastCommitPoint(instance);
@@ -100,9 +102,9 @@ impl World {
 
     fn settle(&self, state: &mut State, instance: usize) {
         let now = self.clock(state, instance);
-        let tenure = owned(state, instance);
-        if tenure.door.settle() {
-            let effects = tenure.core.advance(&tenure.door, now, tenure.hold);
+        let term = owned(state, instance);
+        if term.fast_path.settle() {
+            let effects = term.core.advance(&term.fast_path, now, term.hold);
             self.perform(state, instance, effects);
         }
     }
@@ -113,8 +115,8 @@ impl World {
         state.flights[request].phase = Phase::Ended(End::Forwarded(instance));
         let now = self.clock(state, instance);
         let until = now.plus(self.settle_after(instance));
-        let tenure = owned(state, instance);
-        let effects = tenure.core.doubt(&tenure.door, until, now, tenure.hold);
+        let term = owned(state, instance);
+        let effects = term.core.doubt(&term.fast_path, until, now, term.hold);
         self.perform(state, instance, effects);
     }
 
@@ -123,7 +125,7 @@ impl World {
         for request in 0..state.flights.len() {
             match state.flights[request].phase {
                 Phase::Committed(at) if at == instance => {
-                    if self.breaks(Mutant::LapseLeavesNoDoubt) {
+                    if self.breaks(Mutant::ExpiryLeavesNoDoubt) {
                         lose_connection(self, state, request, instance);
                         state.flights[request].phase = Phase::Ended(End::Forwarded(instance));
                         self.settle(state, instance);
@@ -141,9 +143,9 @@ impl World {
 
     pub fn timer(&self, state: &mut State, instance: usize) {
         let now = self.clock(state, instance);
-        let tenure = owned(state, instance);
-        tenure.timers.retain(|due| *due > now);
-        let effects = tenure.core.advance(&tenure.door, now, tenure.hold);
+        let term = owned(state, instance);
+        term.timers.retain(|due| *due > now);
+        let effects = term.core.advance(&term.fast_path, now, term.hold);
         self.perform(state, instance, effects);
     }
 
@@ -152,35 +154,35 @@ impl World {
         let token = self.resets[usize::from(state.faults_left.resets_begun)];
         state.faults_left.resets_begun += 1;
         let now = self.clock(state, instance);
-        let tenure = owned(state, instance);
-        let effects = tenure.core.reset(&tenure.door, token, now, tenure.hold);
+        let term = owned(state, instance);
+        let effects = term.core.reset(&term.fast_path, token, now, term.hold);
         self.perform(state, instance, effects);
     }
 
     /// Carries out the effects of a transition. Waiting requests check their fence by themselves here. The
     /// model of the fence checks that the gate wakes them.
-    pub fn perform(&self, state: &mut State, instance: usize, effects: Effects) {
-        let tenure = owned(state, instance);
+    pub fn perform(&self, state: &mut State, instance: usize, effects: FenceEffects) {
+        let term = owned(state, instance);
         if let Some(timer) = effects.timer
-            && let Err(place) = tenure.timers.binary_search(&timer)
+            && let Err(place) = term.timers.binary_search(&timer)
         {
-            tenure.timers.insert(place, timer);
+            term.timers.insert(place, timer);
         }
         if let Some(persist) = effects.persist {
             assert!(
-                tenure.persisting.is_none(),
+                term.persisting.is_none(),
                 "a fence has at most one change at the ledger"
             );
-            tenure.persisting = Some(persist);
+            term.persisting = Some(persist);
             submit(state, instance);
         }
     }
 }
 
 /// The tenure as this instance sees it. The instance must believe that it is the owner.
-pub fn owned(state: &mut State, instance: usize) -> &mut Tenure {
+pub fn owned(state: &mut State, instance: usize) -> &mut Term {
     match &mut state.instances[instance].role {
-        super::world::Role::Owner(tenure) => tenure,
+        super::world::Role::Owner(term) => term,
         super::world::Role::Standby | super::world::Role::Candidate(_) => {
             unreachable!("this action exists only for an owner")
         }
@@ -189,11 +191,11 @@ pub fn owned(state: &mut State, instance: usize) -> &mut Tenure {
 
 /// Sends the fence's change to the store, with the mark's revision that this instance knows.
 pub fn submit(state: &mut State, instance: usize) {
-    let tenure = owned(state, instance);
+    let term = owned(state, instance);
     let operation = Operation::Raise {
-        tenure: tenure.since,
-        persist: tenure.persisting.expect("the fence has a change for the ledger"),
-        known: tenure.known,
+        term: term.since,
+        persist: term.persisting.expect("the fence has a change for the ledger"),
+        known: term.known,
     };
     state.network.push(Transaction {
         instance,

@@ -5,10 +5,10 @@ use stateright::{Model, Property};
 
 use super::checks;
 use super::mutants::Mutant;
-use super::tenure::awaited_transaction;
+use super::term::awaited_transaction;
 use super::truth::{check_marks, settle_requests_of_paused, tick};
-use super::world::{Operation, Phase, Role, State, Tenure, World};
-use fencegate::decide::fence::{Comparison, Step};
+use super::world::{Operation, Phase, Role, State, Term, World};
+use fencegate::decide::fence::{ClaimComparison, FenceStep};
 
 /// One action. If it is about a request, the first number is the request's index, and the second one is the
 /// instance's. Otherwise the only number is the instance's index.
@@ -21,9 +21,9 @@ pub enum Action {
     Commit(usize, usize),
     /// For [`Mutant::PausedAfterTheCheck`]: the last byte is sent, as a step of its own.
     SendLastByte(usize, usize),
-    Answer(usize, usize),
+    Response(usize, usize),
     /// The connection breaks after the commit point.
-    LoseAnswer(usize, usize),
+    LoseResponse(usize, usize),
     /// A timer of the fence fires.
     Timer(usize),
     /// A standby sends its transaction to take over.
@@ -37,13 +37,13 @@ pub enum Action {
     /// No answer to a raise came in time, and the store can't be read.
     GiveUpRaise(usize),
     /// The instance notices that its validity has ended.
-    Lapse(usize),
+    Expire(usize),
     /// The lease is renewed.
     Renew(usize),
     /// The lease is renewed, but the answer is late.
-    RenewWithLateAnswer(usize),
+    RenewWithLateResponse(usize),
     /// The late answer arrives.
-    LateAnswer(usize),
+    LateResponse(usize),
     /// The wait after a crash is over, and the instance writes this to the store.
     HoldIsOver(usize),
     /// The process is paused. Only its clock continues.
@@ -131,8 +131,8 @@ impl World {
             }
             Action::Commit(request, instance) => self.commit(state, request, instance),
             Action::SendLastByte(request, instance) => self.send_last_byte(state, request, instance),
-            Action::Answer(request, instance) => self.answer(state, request, instance),
-            Action::LoseAnswer(request, instance) => {
+            Action::Response(request, instance) => self.answer(state, request, instance),
+            Action::LoseResponse(request, instance) => {
                 state.faults_left.lost_connections -= 1;
                 self.lose_answer(state, request, instance);
             }
@@ -148,13 +148,13 @@ impl World {
                 state.faults_left.timeouts -= 1;
                 self.give_up_raise(state, instance);
             }
-            Action::Lapse(instance) => self.lapse(state, instance),
+            Action::Expire(instance) => self.expire(state, instance),
             Action::Renew(instance) => self.renew(state, instance),
-            Action::RenewWithLateAnswer(instance) => {
+            Action::RenewWithLateResponse(instance) => {
                 state.faults_left.late_renewals -= 1;
                 self.send_renewal(state, instance);
             }
-            Action::LateAnswer(instance) => self.renewed(state, instance),
+            Action::LateResponse(instance) => self.renewed(state, instance),
             Action::HoldIsOver(instance) => self.note_settle_after(state, instance),
             Action::Pause(instance) => {
                 state.faults_left.pauses -= 1;
@@ -214,7 +214,7 @@ impl World {
             }
             Phase::Admitted(_) => actions.push(Action::Commit(request, at)),
             Phase::PastCommitPoint(_) => actions.push(Action::SendLastByte(request, at)),
-            Phase::Committed(_) => actions.push(Action::Answer(request, at)),
+            Phase::Committed(_) => actions.push(Action::Response(request, at)),
             Phase::New | Phase::Waiting(_) | Phase::Ended(_) => {}
         }
     }
@@ -222,14 +222,14 @@ impl World {
     fn may_serve(&self, state: &State, request: usize, instance: usize) -> bool {
         let sure = self.knows_it_owns(state, instance) || self.reads_anyway(request);
         let here = &state.instances[instance];
-        sure && !here.paused && here.tenure().is_some_and(|tenure| !tenure.shutting_down)
+        sure && !here.paused && here.term().is_some_and(|term| !term.shutting_down)
     }
 
     fn fence_has_moved(&self, state: &State, request: usize, instance: usize) -> bool {
-        let tenure = state.instances[instance].tenure();
-        tenure.is_some_and(|tenure| {
-            tenure.core.compare(self.claim(request)) != Comparison::Pending
-                || matches!(tenure.core.step(), Step::Unstored { .. })
+        let term = state.instances[instance].term();
+        term.is_some_and(|term| {
+            term.core.compare(self.claim(request)) != ClaimComparison::Pending
+                || matches!(term.core.step(), FenceStep::Unstored { .. })
         })
     }
 
@@ -248,44 +248,44 @@ impl World {
                 }
             }
             Role::Candidate(_) => {}
-            Role::Owner(tenure) => self.owner_actions(state, instance, tenure, actions),
+            Role::Owner(term) => self.owner_actions(state, instance, term, actions),
         }
     }
 
-    fn owner_actions(&self, state: &State, instance: usize, tenure: &Tenure, actions: &mut Vec<Action>) {
+    fn owner_actions(&self, state: &State, instance: usize, term: &Term, actions: &mut Vec<Action>) {
         let now = self.clock(state, instance);
-        if self.has_lapsed(state, instance) {
-            actions.push(Action::Lapse(instance));
-        } else if tenure.renewal.is_some() {
-            actions.push(Action::LateAnswer(instance));
-        } else if self.wants_renewal(state, instance, tenure) {
+        if self.has_expired(state, instance) {
+            actions.push(Action::Expire(instance));
+        } else if term.renewal.is_some() {
+            actions.push(Action::LateResponse(instance));
+        } else if self.wants_renewal(state, instance, term) {
             actions.push(Action::Renew(instance));
         }
-        if tenure.timers.first().is_some_and(|due| *due <= now) {
+        if term.timers.first().is_some_and(|due| *due <= now) {
             actions.push(Action::Timer(instance));
         }
         let settle_after = self.settle_after(instance);
-        let over = now >= tenure.hold || self.breaks(Mutant::HoldIsOverTooEarly);
-        let owner = state.store.tenure() == Some(tenure.since);
+        let over = now >= term.hold || self.breaks(Mutant::HoldIsOverTooEarly);
+        let owner = state.store.term() == Some(term.since);
         if over && owner && state.store.marker.settle_after != settle_after {
             actions.push(Action::HoldIsOver(instance));
         }
-        if tenure.shutting_down && self.may_end_clean(tenure, now) {
+        if term.shutting_down && self.may_end_clean(term, now) {
             actions.push(Action::EndClean(instance));
         }
         let starts_reset = usize::from(state.faults_left.resets_begun) < self.resets.len();
-        if starts_reset && !tenure.shutting_down && self.knows_it_owns(state, instance) {
+        if starts_reset && !term.shutting_down && self.knows_it_owns(state, instance) {
             actions.push(Action::Reset(instance));
         }
     }
 
-    fn may_end_clean(&self, tenure: &Tenure, now: fencegate::base::Moment) -> bool {
-        let in_flight = tenure.door.committed() > 0 && !self.breaks(Mutant::CleanInFlight);
-        let in_doubt = tenure.core.in_doubt(now) > 0 && !self.breaks(Mutant::CleanInDoubt);
-        let holds = now < tenure.hold && !self.breaks(Mutant::CleanWithinHold);
+    fn may_end_clean(&self, term: &Term, now: fencegate::base::Moment) -> bool {
+        let in_flight = term.fast_path.committed() > 0 && !self.breaks(Mutant::CleanInFlight);
+        let in_doubt = term.core.in_doubt(now) > 0 && !self.breaks(Mutant::CleanInDoubt);
+        let holds = now < term.hold && !self.breaks(Mutant::CleanWithinHold);
         let may = !in_flight && !in_doubt && !holds;
         assert!(
-            may || !tenure.is_settled(now),
+            may || !term.is_settled(now),
             "a settled instance may always stop cleanly"
         );
         may
@@ -298,7 +298,7 @@ impl World {
                 && faults_left.lost_connections > 0
                 && !state.instances[at].paused
             {
-                actions.push(Action::LoseAnswer(request, at));
+                actions.push(Action::LoseResponse(request, at));
             }
         }
         for (at, instance) in state.instances.iter().enumerate() {
@@ -314,20 +314,20 @@ impl World {
             }
             if faults_left.timeouts > 0 && awaited_transaction(state, at).is_some() {
                 actions.push(Action::ReadAgain(at));
-                if instance.tenure().is_some() {
+                if instance.term().is_some() {
                     actions.push(Action::GiveUpRaise(at));
                 }
             }
-            let Some(tenure) = instance.tenure() else {
+            let Some(term) = instance.term() else {
                 continue;
             };
-            if faults_left.shutdowns > 0 && !tenure.shutting_down {
+            if faults_left.shutdowns > 0 && !term.shutting_down {
                 actions.push(Action::BeginShutdown(at));
             }
-            let renews = self.wants_renewal(state, at, tenure);
-            let alive = state.store.tenure() == Some(tenure.since);
-            if faults_left.late_renewals > 0 && renews && alive && !self.has_lapsed(state, at) {
-                actions.push(Action::RenewWithLateAnswer(at));
+            let renews = self.wants_renewal(state, at, term);
+            let alive = state.store.term() == Some(term.since);
+            if faults_left.late_renewals > 0 && renews && alive && !self.has_expired(state, at) {
+                actions.push(Action::RenewWithLateResponse(at));
             }
         }
         let leased = state
@@ -345,7 +345,7 @@ impl World {
     /// An instance notices a lapse in the same tick, unless it is paused. An instance that needs longer
     /// counts as paused. After the last fault, time passes only when no other action is left.
     fn time_may_pass(&self, state: &State, after_last_fault: bool, actions: &[Action]) -> bool {
-        let waits_to_see = |at: usize| !state.instances[at].paused && self.has_lapsed(state, at);
+        let waits_to_see = |at: usize| !state.instances[at].paused && self.has_expired(state, at);
         let unseen = (0..state.instances.len()).any(waits_to_see);
         !unseen && (!after_last_fault || actions.is_empty())
     }
@@ -359,8 +359,8 @@ impl World {
         }
         for (at, instance) in state.instances.iter().enumerate() {
             let now = self.clock(state, at);
-            let must_still_settle = |tenure: &Tenure| tenure.shutting_down && !tenure.is_settled(now);
-            if !instance.paused && instance.tenure().is_some_and(must_still_settle) {
+            let must_still_settle = |term: &Term| term.shutting_down && !term.is_settled(now);
+            if !instance.paused && instance.term().is_some_and(must_still_settle) {
                 actions.push(Action::EndUnclean(at));
             }
         }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use fencegate::decide::owner::{Marker, Revision};
+use fencegate::decide::owner::{Revision, RunMarker};
 
 use super::mutants::Mutant;
 use super::world::{Operation, Outcome, OwnerKey, Rank, State, Store, Transaction, World};
@@ -22,7 +22,7 @@ impl World {
 
     fn execute(&self, store: &mut Store, now: u8, transaction: &Transaction) -> Outcome {
         if !self.comparisons_hold(store, now, transaction.operation) {
-            return Outcome::Refused(store.tenure(), store.held());
+            return Outcome::Refused(store.term(), store.held());
         }
         match transaction.operation {
             Operation::TakeOver {
@@ -31,15 +31,15 @@ impl World {
                 recorded_lease,
                 ..
             } => {
-                store.tenures += 1;
-                let tenure = Revision(i64::from(store.tenures));
+                store.terms += 1;
+                let term = Revision(i64::from(store.terms));
                 store.owner = Some(OwnerKey {
                     instance: transaction.instance,
-                    tenure,
+                    term,
                     lease_end,
                 });
                 store.write_marker(marker, recorded_lease);
-                Outcome::Written(tenure)
+                Outcome::Written(term)
             }
             Operation::Raise { persist, .. } => {
                 store.mark = Rank {
@@ -50,7 +50,7 @@ impl World {
                 Outcome::Written(store.mark_revision)
             }
             Operation::End {
-                tenure,
+                term,
                 marker,
                 recorded_lease,
             } => {
@@ -58,7 +58,7 @@ impl World {
                 if marker.is_some() || self.has_overlaps() {
                     store.write_marker(marker.unwrap_or(store.marker), recorded_lease);
                 }
-                Outcome::Written(tenure)
+                Outcome::Written(term)
             }
         }
     }
@@ -71,15 +71,15 @@ impl World {
                 let same = store.marker_revision == found || self.breaks(Mutant::TakesOverAnotherMarker);
                 free && same && lease_end > now
             }
-            Operation::Raise { tenure, known, .. } => {
-                let owned = store.tenure() == Some(tenure) || self.breaks(Mutant::RaisesWithoutOwnerCompare);
+            Operation::Raise { term, known, .. } => {
+                let owned = store.term() == Some(term) || self.breaks(Mutant::RaisesWithoutOwnerCompare);
                 let same = store.mark_revision == known || self.breaks(Mutant::RaisesWithoutRevisionCompare);
                 owned && same
             }
-            Operation::End { tenure, .. } => {
-                let deletes_another_owner = self.breaks(Mutant::EndsAnothersTenure) && store.owner.is_some();
-                let is_the_latest = self.has_overlaps() && Revision(i64::from(store.tenures)) == tenure;
-                store.tenure() == Some(tenure) || is_the_latest || deletes_another_owner
+            Operation::End { term, .. } => {
+                let deletes_another_owner = self.breaks(Mutant::EndsAnothersTerm) && store.owner.is_some();
+                let is_the_latest = self.has_overlaps() && Revision(i64::from(store.terms)) == term;
+                store.term() == Some(term) || is_the_latest || deletes_another_owner
             }
         }
     }
@@ -94,7 +94,7 @@ impl World {
                     let same = store.marker_revision == found || self.breaks(Mutant::TakesOverAnotherMarker);
                     same && lease_end > now
                 }
-                Operation::End { .. } if self.breaks(Mutant::EndsAnothersTenure) => true,
+                Operation::End { .. } if self.breaks(Mutant::EndsAnothersTerm) => true,
                 Operation::Raise { .. } | Operation::End { .. } => {
                     self.comparisons_hold(store, now, transaction.operation)
                 }
@@ -105,7 +105,7 @@ impl World {
 }
 
 impl Store {
-    pub fn write_marker(&mut self, marker: Marker, recorded_lease: Duration) {
+    pub fn write_marker(&mut self, marker: RunMarker, recorded_lease: Duration) {
         self.recorded_lease = recorded_lease;
         self.marker = marker;
         self.marker_revision.0 += 1;

@@ -71,9 +71,9 @@ pub fn tick(world: &World, state: &mut State) {
 
 /// Whether this instance is the owner in the store, or would be if its lease had not ended early.
 fn is_the_owner(state: &State, instance: usize) -> bool {
-    let tenure = state.instances[instance].tenure();
+    let term = state.instances[instance].term();
     let mut owners = state.store.owner.iter().chain(&state.store.ended_early);
-    tenure.is_some_and(|t| owners.any(|key| key.instance == instance && key.tenure == t.since))
+    term.is_some_and(|t| owners.any(|key| key.instance == instance && key.term == t.since))
 }
 
 /// Compares two states for F2: only a reset lowers a mark.

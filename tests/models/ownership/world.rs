@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use fencegate::base::{Moment, Token};
-use fencegate::decide::fence::{Core, Door, Persist};
-use fencegate::decide::owner::{Marker, Overlap, Revision, StoredMark, Validity};
+use fencegate::decide::fence::{FastPath, FenceCore, PersistRequest};
+use fencegate::decide::owner::{LeaseValidity, OwnerOverlap, Revision, RunMarker, StoredMark};
 use smallvec::SmallVec;
 
 use super::mutants::Mutant;
@@ -75,7 +75,7 @@ pub struct Faults {
 
 impl Faults {
     /// Whether these faults can end a tenure.
-    pub fn ends_tenures(&self) -> bool {
+    pub fn ends_terms(&self) -> bool {
         self.pauses + self.crashes + self.shutdowns + self.early_lease_ends > 0
     }
 }
@@ -139,13 +139,13 @@ impl World {
             resets: 0,
             token: Token(1),
         };
-        let tenure = Revision(1);
+        let term = Revision(1);
         let settle_after = self.settle_after(0);
         let mut instances: SmallVec<[Instance; 3]> =
             (0..self.instances).map(|_| Instance::standby()).collect();
-        let validity = Validity::granted(Moment(0), self.ttl());
-        instances[0].role = Role::Owner(Box::new(Tenure::new(
-            tenure,
+        let validity = LeaseValidity::granted(Moment(0), self.ttl());
+        instances[0].role = Role::Owner(Box::new(Term::new(
+            term,
             validity,
             Moment(0),
             mark.token,
@@ -156,12 +156,12 @@ impl World {
             store: Store {
                 owner: Some(OwnerKey {
                     instance: 0,
-                    tenure,
+                    term,
                     lease_end: self.ttl,
                 }),
                 ended_early: SmallVec::new(),
-                tenures: 1,
-                marker: Marker {
+                terms: 1,
+                marker: RunMarker {
                     clean: false,
                     settle_after,
                 },
@@ -225,8 +225,8 @@ pub struct Store {
     pub owner: Option<OwnerKey>,
     /// Truth: owners' keys whose leases have ended early, until the time at which they should have ended.
     pub ended_early: SmallVec<[OwnerKey; 2]>,
-    pub tenures: u8,
-    pub marker: Marker,
+    pub terms: u8,
+    pub marker: RunMarker,
     /// The lease that stands in the marker.
     pub recorded_lease: Duration,
     pub marker_revision: Revision,
@@ -235,8 +235,8 @@ pub struct Store {
 }
 
 impl Store {
-    pub fn tenure(&self) -> Option<Revision> {
-        self.owner.map(|owner| owner.tenure)
+    pub fn term(&self) -> Option<Revision> {
+        self.owner.map(|owner| owner.term)
     }
 
     pub fn held(&self) -> StoredMark {
@@ -251,7 +251,7 @@ impl Store {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct OwnerKey {
     pub instance: usize,
-    pub tenure: Revision,
+    pub term: Revision,
     pub lease_end: u8,
 }
 
@@ -272,19 +272,19 @@ pub enum Operation {
     TakeOver {
         lease_end: u8,
         found: Revision,
-        marker: Marker,
+        marker: RunMarker,
         recorded_lease: Duration,
     },
     Raise {
-        tenure: Revision,
-        persist: Persist,
+        term: Revision,
+        persist: PersistRequest,
         known: Revision,
     },
     /// Deletes the owner's key. It also writes a clean marker if no write can take effect any more. If the key
     /// has gone already, it takes effect unless another instance has taken over.
     End {
-        tenure: Revision,
-        marker: Option<Marker>,
+        term: Revision,
+        marker: Option<RunMarker>,
         recorded_lease: Duration,
     },
 }
@@ -315,9 +315,9 @@ impl Instance {
         }
     }
 
-    pub fn tenure(&self) -> Option<&Tenure> {
+    pub fn term(&self) -> Option<&Term> {
         match &self.role {
-            Role::Owner(tenure) => Some(tenure),
+            Role::Owner(term) => Some(term),
             Role::Standby | Role::Candidate(_) => None,
         }
     }
@@ -329,7 +329,7 @@ pub enum Role {
     Standby,
     /// It has sent its transaction to take over.
     Candidate(Candidate),
-    Owner(Box<Tenure>),
+    Owner(Box<Term>),
 }
 
 /// The data that a candidate needs when the answer arrives.
@@ -337,7 +337,7 @@ pub enum Role {
 pub struct Candidate {
     pub sent_at: Moment,
     /// The marker that it has found in the store.
-    pub marker: Marker,
+    pub marker: RunMarker,
     /// The length of the overlap with earlier owners.
     pub overlap: Duration,
     pub mark: Option<(Rank, Revision)>,
@@ -345,38 +345,38 @@ pub struct Candidate {
 
 /// One tenure as its instance sees it, with the only fence.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Tenure {
+pub struct Term {
     pub since: Revision,
-    pub validity: Validity,
+    pub validity: LeaseValidity,
     /// The time at which the last renewal was sent, if its answer hasn't arrived yet.
     pub renewal: Option<Moment>,
     /// The end of the wait after a crash (S10).
     pub hold: Moment,
-    pub overlap: Overlap,
+    pub overlap: OwnerOverlap,
     /// Whether a graceful shutdown has begun.
     pub shutting_down: bool,
-    pub door: Door,
-    pub core: Core,
+    pub fast_path: FastPath,
+    pub core: FenceCore,
     /// The times at which the shell calls the fence again.
     pub timers: SmallVec<[Moment; 2]>,
     /// The last known revision of the mark.
     pub known: Revision,
     /// The change that the ledger is writing.
-    pub persisting: Option<Persist>,
+    pub persisting: Option<PersistRequest>,
 }
 
-impl Tenure {
-    pub fn new(since: Revision, validity: Validity, hold: Moment, mark: Token, known: Revision) -> Tenure {
-        let door = Door::new(Some(mark));
-        Tenure {
+impl Term {
+    pub fn new(since: Revision, validity: LeaseValidity, hold: Moment, mark: Token, known: Revision) -> Term {
+        let fast_path = FastPath::new(Some(mark));
+        Term {
             since,
             validity,
             renewal: None,
             hold,
-            overlap: Overlap::default(),
+            overlap: OwnerOverlap::default(),
             shutting_down: false,
-            core: Core::at_rest(&door),
-            door,
+            core: FenceCore::at_rest(&fast_path),
+            fast_path,
             timers: SmallVec::new(),
             known,
             persisting: None,
@@ -385,7 +385,7 @@ impl Tenure {
 
     /// Whether no write is in flight or in doubt, and the wait after a crash is over (S10).
     pub fn is_settled(&self, now: Moment) -> bool {
-        self.door.committed() == 0 && self.core.in_doubt(now) == 0 && now >= self.hold
+        self.fast_path.committed() == 0 && self.core.in_doubt(now) == 0 && now >= self.hold
     }
 }
 

@@ -136,17 +136,17 @@ fn a_primary_without_a_listener_is_an_error_until_a_reload_adds_one() {
     let real = cluster.ports();
     let mut two = listeners(setup(RULES), &real[..2]);
     let (mut client, get) = (two.holder(0, 1), format!("GET {}", KEYS[2]));
-    let cure = format!("add a listener with upstream.url tcp://127.0.0.1:{}", real[2]);
+    let hint = format!("add a listener with upstream.url tcp://127.0.0.1:{}", real[2]);
     for command in [&*get].into_iter().chain(listings()) {
         client.send_all(&["PING", command, "ECHO behind"]);
         let replies = client.replies(3);
         says(
             &replies[1],
-            &["-FENCED no listener for the node 127.0.0.1:", &cure],
+            &["-FENCED no listener for the node 127.0.0.1:", &hint],
         );
         assert_eq!([&replies[0], &replies[2]], ["+PONG", "behind"]);
     }
-    two.gate.wait_for_log(&cure);
+    two.gate.wait_for_log(&hint);
     let port = free_port();
     let third = listener(&two.gate.setup, port, real[2]);
     two.gate.setup.rules += &third.replace("protocol:", "advertise: \"gate.test:7\", protocol:");
@@ -371,7 +371,7 @@ fn sentinel_gives_no_address_through_a_listener() {
     );
     let open = setup(RULES).listener("unmatched: { writes: pass }");
     let both = listeners(open, &[port, primary.port]);
-    let cure = [
+    let hint = [
         "-FENCED not allowed",
         "Connect to the listener as to a plain server",
     ];
@@ -382,16 +382,16 @@ fn sentinel_gives_no_address_through_a_listener() {
             "replicas main",
             "SENTINELS main",
         ] {
-            says(&both.holder(at, 1).ask(&format!("SENTINEL {command}")), &cure);
+            says(&both.holder(at, 1).ask(&format!("SENTINEL {command}")), &hint);
         }
     }
     for command in ["SUBSCRIBE a +switch-master", "PSUBSCRIBE *"] {
-        says(&both.holder(0, 1).ask(command), &cure);
+        says(&both.holder(0, 1).ask(command), &hint);
         says(&both.holder(1, 1).ask(command), &["subscribe "]);
     }
     says(
         &both.gate.explain(&["--listener", "store", "SENTINEL", "masters"]),
-        &cure[1..],
+        &hint[1..],
     );
     until(|| names(&both.holder(0, 1).ask("INFO sentinel"), both.ports[1]));
 

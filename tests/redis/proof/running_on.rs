@@ -8,7 +8,7 @@ use std::process::Command;
 use std::thread;
 
 use crate::harness::backends::free_port;
-use crate::harness::gate::{Gate, PATIENCE, Setup};
+use crate::harness::gate::{Gate, Setup, TIMEOUT};
 use crate::harness::pages;
 use crate::harness::redis::{Client, RULES, Server, lacks_before_7, newer_server, says, setup, until};
 use crate::harness::relay::Relay;
@@ -21,7 +21,7 @@ fn after_a_lost_reply_the_new_holder_waits_for_a_modules_thread() {
     let newer = newer.map(|program| Server::of(&program, free_port(), &[]));
     for server in newer.chain([Server::start()]) {
         load(&server);
-        let relay = Relay::before(server.port, 1, PATIENCE);
+        let relay = Relay::before(server.port, 1, TIMEOUT);
         let gate = patient().start(relay.port);
         let mut old = holder(&gate);
         begin(&server, &mut old, "THREADS.SET");

@@ -14,7 +14,7 @@ use std::time::Duration;
 use socket2::SockRef;
 
 use super::lists::{History, Outcome, PopResult, SentPop, SentRead, SentWrite};
-use crate::harness::gate::PATIENCE;
+use crate::harness::gate::TIMEOUT;
 use crate::harness::gate::dice::Dice;
 
 pub const RESOURCES: usize = 4;
@@ -193,8 +193,8 @@ impl<'w> Holder<'w> {
         let port = self.dice.pick(&self.world.ports.read().unwrap());
         let socket = TcpStream::connect(("127.0.0.1", port))?;
         socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(PATIENCE))?;
-        socket.set_write_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
+        socket.set_write_timeout(Some(TIMEOUT))?;
         self.conn = Some(BufReader::new(socket));
         Ok(())
     }

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use self::holder::{Holder, RESOURCES, World};
 use self::lists::{Effect, History, Outcome, PopResult, SentPop, SentRead, SentWrite, check, journal, lists};
 use crate::harness::gate::dice::{Dice, rounds, seed};
-use crate::harness::gate::{Conn, Gate, PATIENCE};
+use crate::harness::gate::{Conn, Gate, TIMEOUT};
 use crate::harness::redis::{self, Server, setup, until};
 use crate::harness::relay::Relay;
 use crate::harness::relay::Way;
@@ -86,7 +86,7 @@ fn random_pipelines_and_crashes_never_take_a_resource_backwards() {
     relay.calm();
     world.stop.store(true, Ordering::Relaxed);
     // Some holders may be blocked without a timeout. A newer token ends their commands.
-    let end = Instant::now() + 2 * PATIENCE;
+    let end = Instant::now() + 2 * TIMEOUT;
     while !holders.iter().all(thread::JoinHandle::is_finished) {
         assert!(Instant::now() < end, "some holder doesn't end");
         raise_all(&gate, &world, &mut history);

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use crate::harness::etcd::{Etcd, Instance, settings};
 use crate::stores::ledger::{all_marks, change, fast_folder, open, raise};
-use fencegate::marks::ledger::etcd::Settings;
+use fencegate::marks::ledger::etcd::EtcdLedgerSettings;
 use serde_json::Value;
 
 const PREFIX: &str = "/released/";
@@ -70,7 +70,7 @@ fn an_etcd_of_format_1_is_read_and_stays_one() {
     let etcd = Etcd::one();
     let control = etcd.control();
     load(&etcd, &String::from_utf8(released_file("etcd.txt")).unwrap());
-    let (instance, owner) = Instance::owning(Settings {
+    let (instance, owner) = Instance::owning(EtcdLedgerSettings {
         prefix: PREFIX.into(),
         ..settings(etcd.endpoints())
     });

@@ -11,15 +11,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use fencegate::base::{Buf, Idle, Reason, Token, TokenFormat};
-use fencegate::config::{Configured, Listener, ListenerKeys, Positive, Reader, TcpUrl, Text, UpstreamKeys};
-use fencegate::decide::rules::{Former, Renaming, RuleTerms, Rules, Scratch};
-use fencegate::gate::admission::{self, Refusal, Terms};
-use fencegate::gate::upstream::{Conn, Pool, Sent, Use};
-use fencegate::gate::{Asked, CurrentGate, Gate, GateOnCore, Protocol};
-use fencegate::marks::keeper::{Ask, Flight};
-use fencegate::net::Alarm;
-use fencegate::observe::events::Actor;
+use fencegate::base::{ByteBuf, IdleFlag, Reason, Token, TokenFormat};
+use fencegate::config::{
+    CheckedListener, ConfigReader, ListenerConfig, ListenerKeys, Positive, TcpUrl, Text, UpstreamKeys,
+};
+use fencegate::decide::rules::{FormerRules, RenameEffect, RuleList, RuleScratch, RuleTerms};
+use fencegate::gate::admission::{self, AdmissionTerms, Refusal};
+use fencegate::gate::upstream::{ConnPurpose, SendOutcome, UpstreamConn, UpstreamPool};
+use fencegate::gate::{CurrentGate, ExplainQuery, Gate, GateOnCore, Protocol};
+use fencegate::marks::keeper::{FenceClaim, Flight};
+use fencegate::net::DeadlineTimer;
+use fencegate::observe::events::RaiseSource;
 use fencegate::section;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
@@ -51,22 +53,22 @@ section! {
 pub struct Rule {
     terms: RuleTerms,
     resource: String,
-    former: Former<Rule>,
+    former: FormerRules<Rule>,
 }
 
-impl Rules for Rule {
+impl RuleList for Rule {
     fn terms(&self) -> impl Iterator<Item = &RuleTerms> {
         iter::once(&self.terms)
     }
 
-    fn former(&self) -> &Former<Rule> {
+    fn former(&self) -> &FormerRules<Rule> {
         &self.former
     }
 
     /// After a reload, a real gate would also compare requests with the marks of renamed resources. This
     /// example doesn't.
-    fn renaming(&self, _before: &Rule) -> Renaming {
-        Renaming::Same
+    fn renaming(&self, _before: &Rule) -> RenameEffect {
+        RenameEffect::Same
     }
 }
 
@@ -79,9 +81,9 @@ impl Protocol for Memcached {
     type Keys = MemcachedKeys;
     type Settings = Arc<Rule>;
     type Rules = Rule;
-    type Core = Pool;
+    type Core = UpstreamPool;
 
-    fn check(reader: &mut Reader, keys: MemcachedKeys) -> Option<Configured<Arc<Rule>>> {
+    fn check(reader: &mut ConfigReader, keys: MemcachedKeys) -> Option<CheckedListener<Arc<Rule>>> {
         let backend = &keys.upstream;
         let (url, settle_after) = (&backend.url, backend.settle_after);
         let terms = RuleTerms {
@@ -89,14 +91,14 @@ impl Protocol for Memcached {
             drain_timeout: Duration::from_secs(10),
             ..RuleTerms::default()
         };
-        Some(Configured {
+        Some(CheckedListener {
             listener: keys
                 .listener
                 .listener(reader, &[], &backend.shared, url, settle_after)?,
             settings: Arc::new(Rule {
                 terms,
                 resource: keys.resource,
-                former: Former::default(),
+                former: FormerRules::default(),
             }),
             rules: 1,
             fences: Vec::new(),
@@ -111,27 +113,32 @@ impl Protocol for Memcached {
         1024
     }
 
-    fn explain(_: &Listener, rule: &Arc<Rule>, _: &Asked) -> Result<String, String> {
+    fn explain(_: &ListenerConfig, rule: &Arc<Rule>, _: &ExplainQuery) -> Result<String, String> {
         Ok(format!(
             "a set is compared by the resource {}; a get passes\n",
             rule.resource
         ))
     }
 
-    fn core(gate: &Gate<Self>) -> Pool {
+    fn core(gate: &Gate<Self>) -> UpstreamPool {
         gate.pool()
     }
 
-    async fn serve(current_gate: CurrentGate<Self>, socket: TcpStream, peer: SocketAddr, idle: Arc<Idle>) {
+    async fn serve(
+        current_gate: CurrentGate<Self>,
+        socket: TcpStream,
+        peer: SocketAddr,
+        idle: Arc<IdleFlag>,
+    ) {
         // An error of the client's connection ends only this connection.
         let _result = serve_requests(&current_gate, BufReader::new(socket), peer, &idle).await;
     }
 
-    fn sweep(pool: &Pool) {
+    fn sweep(pool: &UpstreamPool) {
         pool.sweep();
     }
 
-    fn end(pool: &Pool) {
+    fn end(pool: &UpstreamPool) {
         pool.close();
     }
 }
@@ -144,15 +151,15 @@ async fn serve_requests(
     current_gate: &CurrentGate<Memcached>,
     mut client: BufReader<TcpStream>,
     peer: SocketAddr,
-    idle: &Idle,
+    idle: &IdleFlag,
 ) -> IoResult<()> {
     let mut token = None;
     loop {
         let mut line = String::new();
         // Between two requests, a graceful shutdown may end the connection.
-        idle.rest();
+        idle.set_idle();
         let read = (&mut client).take(LINE_BYTES_MAX).read_line(&mut line).await?;
-        if read == 0 || !idle.wake() || current_gate.get().gate.phase.is_closed() {
+        if read == 0 || !idle.begin_request() || current_gate.get().gate.phase.is_closed() {
             return Ok(());
         }
         let reply = match line.split_whitespace().collect::<Vec<_>>()[..] {
@@ -207,7 +214,7 @@ async fn exchange(
     let keeper = gate.current_keeper.get();
     let rule = &gate.settings;
     let ask = |token| {
-        Ask::new(
+        FenceClaim::new(
             &rule.resource,
             token,
             rule.terms.missing,
@@ -219,22 +226,22 @@ async fn exchange(
         None => Flight::unfenced(),
         Some(None) => return Err(Refusal::new(Reason::MissingToken, "say fence N first")),
         Some(token) => {
-            let terms = Terms {
+            let terms = AdmissionTerms {
                 rule: &rule.terms,
                 decisions: gate.decisions(Some(0)),
                 wait_limit: &gate.wait_limit,
                 write: true,
-                by: Actor::Client(peer.ip()),
+                by: RaiseSource::Client(peer.ip()),
             };
-            let mut alarm = Alarm::default();
+            let mut alarm = DeadlineTimer::default();
             let entered = admission::admit(&keeper, &[ask(token)], &terms, &mut alarm, pending()).await?;
             entered.flight
         }
     };
     let mut flight = flight.settles_after(gate.listener.upstream.settle_after);
-    let conn = match pool.take(Use::of(&flight)) {
+    let conn = match pool.take(ConnPurpose::of(&flight)) {
         Some(conn) => conn,
-        None => admission::connect(pool, &flight, None, &Scratch::default(), &keeper).await?,
+        None => admission::connect(pool, &flight, None, &RuleScratch::default(), &keeper).await?,
     };
     let (conn, reply) = send_and_read(conn, &mut flight, request, end)
         .await
@@ -246,20 +253,20 @@ async fn exchange(
 }
 
 async fn send_and_read(
-    mut conn: Conn,
+    mut conn: UpstreamConn,
     flight: &mut Flight<'_>,
     request: &[u8],
     end: &[u8],
-) -> IoResult<(Conn, Vec<u8>)> {
-    let mut outbox = Buf::default();
+) -> IoResult<(UpstreamConn, Vec<u8>)> {
+    let mut outbox = ByteBuf::default();
     outbox.end().extend_from_slice(request);
     loop {
         match conn.send(flight, &mut outbox, true, false) {
-            Sent::All => break,
-            Sent::Part => {}
-            Sent::Blocked => std::future::poll_fn(|cx| conn.stream().poll_write_ready(cx)).await,
-            Sent::Cut(_) => return Err(Error::other("a newer holder has raised the mark")),
-            Sent::Broken(error) => return Err(error),
+            SendOutcome::All => break,
+            SendOutcome::Part => {}
+            SendOutcome::Blocked => std::future::poll_fn(|cx| conn.stream().poll_write_ready(cx)).await,
+            SendOutcome::Cut(_) => return Err(Error::other("a newer holder has raised the mark")),
+            SendOutcome::Broken(error) => return Err(error),
         }
     }
     while !conn.inbox.filled().ends_with(end) {

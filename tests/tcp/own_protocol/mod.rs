@@ -11,8 +11,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use fencegate::config;
-use fencegate::gate::{Entry, Loaded, entry};
-use fencegate::observe::log::{self, Options, Style};
+use fencegate::gate::{LoadedGateConfig, ProtocolTableEntry, entry};
+use fencegate::observe::log::{self, LogOptions, LogStyle};
 use fencegate::protocols::PROTOCOLS;
 use fencegate::protocols::http::Http;
 use fencegate::server::{self, Source};
@@ -22,9 +22,9 @@ use crate::harness::backends::{free_port, installed};
 use crate::harness::poll::{PAUSE_MAX, becomes_true, retry};
 
 /// The table of protocols with the added line.
-static WITH_MEMCACHED: &[&Entry] = &[&entry::<Http>(), &entry::<Memcached>()];
+static WITH_MEMCACHED: &[&ProtocolTableEntry] = &[&entry::<Http>(), &entry::<Memcached>()];
 
-fn load(path: &Path) -> Loaded {
+fn load(path: &Path) -> LoadedGateConfig {
     config::load(path, WITH_MEMCACHED)
 }
 
@@ -39,8 +39,8 @@ fn it_serves_where_it_is_started_as_the_gate() {
     };
     let path = Path::new(&path);
     let (config, _) = load(path).unwrap_or_else(|problems| panic!("{problems}"));
-    let log = log::start(Options {
-        style: Style::Text,
+    let log = log::start(LogOptions {
+        style: LogStyle::Text,
         level: config.log.level,
         file: None,
     });

@@ -47,10 +47,10 @@ impl Client {
     }
 
     pub fn check_fence(&mut self, order: usize) {
-        let answer = self.transact(order..order + 1, STALE);
+        let response = self.transact(order..order + 1, STALE);
         assert!(
-            answer.as_ref().is_err_and(|why| why.contains("stale")),
-            "a stale token for order {order} has got {answer:?}"
+            response.as_ref().is_err_and(|why| why.contains("stale")),
+            "a stale token for order {order} has got {response:?}"
         );
     }
 

@@ -3,14 +3,14 @@
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::line::{Line, Time, Unread, shown};
+use super::line::{LogLineError, LogTime, ParsedLogLine, format_time};
 use crate::observe::record;
 
 /// One row of a history. Events are sorted by their time.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Event {
-    pub(super) time: Time,
-    pub(super) kind: Kind,
+pub(super) struct HistoryEvent {
+    pub(super) time: LogTime,
+    pub(super) kind: HistoryEventKind,
     pub(super) token: Option<String>,
     /// The mark before a raise or a reset.
     pub(super) before: Option<String>,
@@ -36,7 +36,7 @@ pub(super) struct ClientLabels {
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Kind {
+pub(super) enum HistoryEventKind {
     Raised,
     Reset,
     Refused,
@@ -48,9 +48,9 @@ pub(super) enum Kind {
     Gap,
 }
 
-impl Event {
-    pub(super) fn new(time: Time, kind: Kind, detail: String) -> Event {
-        Event {
+impl HistoryEvent {
+    pub(super) fn new(time: LogTime, kind: HistoryEventKind, detail: String) -> HistoryEvent {
+        HistoryEvent {
             time,
             kind,
             token: None,
@@ -65,19 +65,19 @@ impl Event {
     }
 
     /// `None` if the line says nothing about this resource.
-    pub(super) fn of(line: &Line, resource: &str) -> Result<Option<Event>, Unread> {
+    pub(super) fn of(line: &ParsedLogLine, resource: &str) -> Result<Option<HistoryEvent>, LogLineError> {
         let (kind, required) = match line.message.as_str() {
             // These follow the tokens. A line that ends before them may have half a token.
-            record::RAISED | record::SHUT_OUT => (Kind::Raised, "drained_ms"),
-            record::RESET => (Kind::Reset, "peer"),
-            record::REFUSED | record::REFUSED_AGAIN => (Kind::Refused, "listener"),
+            record::RAISED | record::SHUT_OUT => (HistoryEventKind::Raised, "drained_ms"),
+            record::RESET => (HistoryEventKind::Reset, "peer"),
+            record::REFUSED | record::REFUSED_AGAIN => (HistoryEventKind::Refused, "listener"),
             // For HTTP and plain TCP, the first release named no listener here.
-            record::OBSERVED if line.get("listener").is_none() => (Kind::WouldRefuse, "reason"),
-            record::OBSERVED | record::OBSERVED_AGAIN => (Kind::WouldRefuse, "listener"),
-            record::ANSWER_LOST => (Kind::AnswerLost, "listener"),
-            _ => return Ok(Event::of_gate(line)),
+            record::OBSERVED if line.get("listener").is_none() => (HistoryEventKind::WouldRefuse, "reason"),
+            record::OBSERVED | record::OBSERVED_AGAIN => (HistoryEventKind::WouldRefuse, "listener"),
+            record::RESPONSE_LOST => (HistoryEventKind::AnswerLost, "listener"),
+            _ => return Ok(HistoryEvent::of_gate(line)),
         };
-        line.get(required).ok_or(Unread::Damaged)?;
+        line.get(required).ok_or(LogLineError::Damaged)?;
         let note = match line.get("resource") {
             Some(name) if name == resource => "",
             None if line.get("other_resources").or(line.get("cut")).is_some() => {
@@ -94,54 +94,59 @@ impl Event {
             holder: line.get(holder).map(str::to_owned),
             lock: line.get(lock).map(str::to_owned),
         };
-        Ok(Some(Event {
+        Ok(Some(HistoryEvent {
             token: either("token", "to"),
             before: either("before", "from"),
             by: either("client", "peer"),
             client: said("client_says", "client_says_lock", "client_login"),
             raiser: said("raiser_says", "raiser_says_lock", "raiser_login"),
             by_read: either("by_read", "raised_by_read").is_some(),
-            ..Event::new(line.time, kind, with_details("", line) + note)
+            ..HistoryEvent::new(line.time, kind, with_details("", line) + note)
         }))
     }
 
-    fn of_gate(line: &Line) -> Option<Event> {
+    fn of_gate(line: &ParsedLogLine) -> Option<HistoryEvent> {
         let (kind, text) = match line.message.as_str() {
-            record::READY => (Kind::Gate, "started"),
-            record::RELOADED => (Kind::Gate, "reloaded"),
-            record::NOT_RELOADED => (Kind::Gate, "a reload was refused"),
-            record::ELECTED | record::REGAINED => (Kind::Gate, "an instance is the owner now"),
-            record::LAPSED | record::STANDBY => (Kind::Gate, "an instance is no longer the owner"),
-            record::STOPPED => (Kind::Gate, record::STOPPED),
+            record::READY => (HistoryEventKind::Gate, "started"),
+            record::RELOADED => (HistoryEventKind::Gate, "reloaded"),
+            record::NOT_RELOADED => (HistoryEventKind::Gate, "a reload was refused"),
+            record::ELECTED | record::REGAINED => (HistoryEventKind::Gate, "an instance is the owner now"),
+            record::LEASE_EXPIRED | record::STANDBY => {
+                (HistoryEventKind::Gate, "an instance is no longer the owner")
+            }
+            record::STOPPED => (HistoryEventKind::Gate, record::STOPPED),
             record::STARTED_AFTER_CRASH | record::ELECTED_AFTER_CRASH => (
-                Kind::Gap,
+                HistoryEventKind::Gap,
                 "a gate took over after an unclean stop: the last lines before it may be lost",
             ),
-            record::NEW_STORE => (Kind::Gap, "the store is new: it has no earlier marks"),
-            record::DROPPED => (Kind::Gap, "the gate has dropped lines"),
+            record::NEW_STORE => (HistoryEventKind::Gap, "the store is new: it has no earlier marks"),
+            record::DROPPED => (HistoryEventKind::Gap, "the gate has dropped lines"),
             record::RAISED_AGAIN => {
-                return Some(Event {
+                return Some(HistoryEvent {
                     is_sum_of_raises: true,
-                    ..Event::new(line.time, Kind::Gap, SUMMED_UP.to_owned())
+                    ..HistoryEvent::new(line.time, HistoryEventKind::Gap, SUMMED_UP.to_owned())
                 });
             }
-            record::QUIET => (Kind::Gap, "log.level hides raises and refusals from here on"),
+            record::QUIET => (
+                HistoryEventKind::Gap,
+                "log.level hides raises and refusals from here on",
+            ),
             _ => return None,
         };
-        Some(Event::new(line.time, kind, with_details(text, line)))
+        Some(HistoryEvent::new(line.time, kind, with_details(text, line)))
     }
 
     pub(super) fn changes_mark(&self) -> bool {
-        matches!(self.kind, Kind::Raised | Kind::Reset)
+        matches!(self.kind, HistoryEventKind::Raised | HistoryEventKind::Reset)
     }
 
     pub(super) fn is_shut_out_by_read(&self) -> bool {
-        self.kind == Kind::Refused && self.by_read
+        self.kind == HistoryEventKind::Refused && self.by_read
     }
 
     pub(super) fn json(&self) -> Value {
         json!({
-            "time": shown(self.time), "event": self.kind, "token": self.token, "before": self.before,
+            "time": format_time(self.time), "event": self.kind, "token": self.token, "before": self.before,
             "by": self.by, "detail": self.detail,
             "client_login": self.client.login, "raiser_login": self.raiser.login,
             "client_says": self.client.holder, "client_says_lock": self.client.lock,
@@ -155,7 +160,7 @@ const SUMMED_UP: &str =
     "from here on, log.max_raises_per_second has left raises out, maybe of other resources";
 
 /// The text, and then the fields that have no column of their own.
-fn with_details(text: &str, line: &Line) -> String {
+fn with_details(text: &str, line: &ParsedLogLine) -> String {
     let names = "before from drained_ms reason times seconds highest method path command role keys lines \
         by_read raised_by_read raiser_gate client_login raiser_login \
         client_says client_says_lock raiser_says raiser_says_lock";

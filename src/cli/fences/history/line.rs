@@ -10,11 +10,11 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use regex::Regex;
 use serde_json::Value;
 
-pub(super) type Time = DateTime<Utc>;
+pub(super) type LogTime = DateTime<Utc>;
 
 /// A line that fencegate wrote.
-pub(super) struct Line {
-    pub(super) time: Time,
+pub(super) struct ParsedLogLine {
+    pub(super) time: LogTime,
     pub(super) message: String,
     /// `None` if they can't be read.
     pub(super) fields: Option<BTreeMap<String, String>>,
@@ -22,7 +22,7 @@ pub(super) struct Line {
 }
 
 /// Why a line isn't used.
-pub(super) enum Unread {
+pub(super) enum LogLineError {
     /// Another program wrote it.
     Foreign,
     /// A part of it is missing.
@@ -31,17 +31,17 @@ pub(super) enum Unread {
     Suppressed,
 }
 
-impl Line {
-    pub(super) fn parse(text: &str) -> Result<Line, Unread> {
+impl ParsedLogLine {
+    pub(super) fn parse(text: &str) -> Result<ParsedLogLine, LogLineError> {
         // After a loss of power, a file can have zeros in place of its last lines.
         let text = text.trim_start_matches('\0').trim_end();
         let own = &text[PREFIX.find(text).map_or(0, |prefix| prefix.end())..];
         if own.starts_with("{\"timestamp\":") {
-            return from_json(own).ok_or(Unread::Damaged);
+            return from_json(own).ok_or(LogLineError::Damaged);
         }
         from_text(own).ok_or_else(|| match SUPPRESSED.is_match(text) {
-            true => Unread::Suppressed,
-            false => Unread::Foreign,
+            true => LogLineError::Suppressed,
+            false => LogLineError::Foreign,
         })
     }
 
@@ -51,18 +51,18 @@ impl Line {
 }
 
 /// A time as the log has it, so that a person can search for it.
-pub(super) fn shown(time: Time) -> String {
+pub(super) fn format_time(time: LogTime) -> String {
     time.to_rfc3339_opts(SecondsFormat::Micros, true)
 }
 
-fn from_json(text: &str) -> Option<Line> {
+fn from_json(text: &str) -> Option<ParsedLogLine> {
     let members: BTreeMap<String, Value> = serde_json::from_str(text).ok()?;
     let texts = members.into_iter().map(|(name, value)| match value {
         Value::String(text) => (name, text),
         other => (name, other.to_string()),
     });
     let mut fields: BTreeMap<String, String> = texts.collect();
-    Some(Line {
+    Some(ParsedLogLine {
         time: fields.remove("timestamp")?.parse().ok()?,
         message: fields.remove("message").unwrap_or_default(),
         fields: Some(fields),
@@ -70,7 +70,7 @@ fn from_json(text: &str) -> Option<Line> {
     })
 }
 
-fn from_text(text: &str) -> Option<Line> {
+fn from_text(text: &str) -> Option<ParsedLogLine> {
     let (time, rest) = text.split_once(' ')?;
     let (level, rest) = rest.trim_start().split_once(' ')?;
     if !["ERROR", "WARN", "INFO", "DEBUG", "TRACE"].contains(&level) {
@@ -78,7 +78,7 @@ fn from_text(text: &str) -> Option<Line> {
     }
     let first_field = rest.split_once('=').and_then(|(before, _)| before.rfind(' '));
     let (message, rest) = rest.split_at(first_field.unwrap_or(rest.len()));
-    Some(Line {
+    Some(ParsedLogLine {
         time: time.parse().ok()?,
         message: message.to_owned(),
         fields: fields(rest),

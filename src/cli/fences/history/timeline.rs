@@ -5,18 +5,18 @@
 
 use serde::Serialize;
 
-use super::event::{Event, Kind};
-use super::line::{Time, shown};
+use super::event::{HistoryEvent, HistoryEventKind};
+use super::line::{LogTime, format_time};
 
 pub(super) struct Timeline {
-    events: Vec<Event>,
+    events: Vec<HistoryEvent>,
     /// The time of the log's last line.
-    end: Time,
+    end: LogTime,
 }
 
 /// Who had the resource at one time.
 #[derive(Serialize)]
-pub(super) struct Answer {
+pub(super) struct HolderAtTime {
     pub(super) at: String,
     token: Option<String>,
     by: Option<String>,
@@ -29,7 +29,7 @@ pub(super) struct Answer {
 }
 
 impl Timeline {
-    pub(super) fn new(mut found: Vec<Event>, end: Time) -> Timeline {
+    pub(super) fn new(mut found: Vec<HistoryEvent>, end: LogTime) -> Timeline {
         found.sort();
         // Two files can have the same lines.
         found.dedup();
@@ -42,7 +42,7 @@ impl Timeline {
                         Some(before) => format!("the mark was {before} by now, but these files don't have that change"),
                         None => "the mark was none by now: it was forgotten (forget_after), or these files don't have that change".to_owned(),
                     };
-                    events.push(Event::new(event.time, Kind::Gap, why));
+                    events.push(HistoryEvent::new(event.time, HistoryEventKind::Gap, why));
                 }
                 mark.clone_from(&event.token);
             }
@@ -52,16 +52,16 @@ impl Timeline {
     }
 
     /// The events from the last change of the mark before `at` to the next one; without `at`, all events.
-    pub(super) fn around(&self, at: Option<Time>) -> &[Event] {
+    pub(super) fn around(&self, at: Option<LogTime>) -> &[HistoryEvent] {
         let Some(at) = at else { return &self.events };
         let up_to = self.events.partition_point(|event| event.time <= at);
         let (earlier, later) = self.events.split_at(up_to);
-        let last = earlier.iter().rposition(Event::changes_mark);
-        let next = later.iter().position(Event::changes_mark);
+        let last = earlier.iter().rposition(HistoryEvent::changes_mark);
+        let next = later.iter().position(HistoryEvent::changes_mark);
         &self.events[last.unwrap_or(0)..up_to + next.map_or(later.len(), |next| next + 1)]
     }
 
-    pub(super) fn answer(&self, at: Time) -> Answer {
+    pub(super) fn holder_at(&self, at: LogTime) -> HolderAtTime {
         let events = self.around(Some(at));
         let last = events
             .first()
@@ -69,7 +69,7 @@ impl Timeline {
         let next = events
             .last()
             .filter(|event| event.changes_mark() && event.time > at);
-        let has_gap = events.iter().any(|event| event.kind == Kind::Gap);
+        let has_gap = events.iter().any(|event| event.kind == HistoryEventKind::Gap);
         let (certainty, why) = match (last, next) {
             (None, _) => (
                 "unknown",
@@ -85,31 +85,34 @@ impl Timeline {
             ),
             _ => ("latest", "These files have no later change."),
         };
-        let holder = last.map_or("these files have no raise up to this time".to_owned(), holder);
-        Answer {
-            at: shown(at),
+        let holder = last.map_or(
+            "these files have no raise up to this time".to_owned(),
+            describe_holder,
+        );
+        HolderAtTime {
+            at: format_time(at),
             token: last.and_then(|last| last.token.clone()),
             by: last.and_then(|last| last.by.clone()),
             client_login: last.and_then(|last| last.client.login.clone()),
             client_says: last.and_then(|last| last.client.holder.clone()),
             client_says_lock: last.and_then(|last| last.client.lock.clone()),
-            since: last.map(|last| shown(last.time)),
+            since: last.map(|last| format_time(last.time)),
             certainty,
             text: format!("{holder}. {why}"),
         }
     }
 }
 
-fn holder(change: &Event) -> String {
+fn describe_holder(change: &HistoryEvent) -> String {
     let [token, by] = [&change.token, &change.by].map(|text| text.as_deref().unwrap_or("unknown"));
-    let time = shown(change.time);
+    let time = format_time(change.time);
     if by == "watch" {
         let before = change.before.as_deref().unwrap_or("unknown");
         return format!(
             "no known holder: the lock of token {before} had ended, so the gate raised the mark to {token} at {time}"
         );
     }
-    let verb = if change.kind == Kind::Reset {
+    let verb = if change.kind == HistoryEventKind::Reset {
         "reset"
     } else {
         "raised"

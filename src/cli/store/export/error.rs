@@ -26,7 +26,7 @@ pub(in crate::cli::store) enum ExportError {
     #[error("an export of format 1 has no floors")]
     UnexpectedFloor,
     #[error("an export of format {format} has no memos")]
-    UnexpectedMemo { format: u64 },
+    UnexpectedMetadata { format: u64 },
     #[error("a second export begins here; import each export on its own")]
     SecondExport,
     #[error(

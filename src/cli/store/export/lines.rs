@@ -6,12 +6,12 @@ use ring::digest::{Context, SHA256};
 use serde::de::IgnoredAny;
 
 use super::error::ExportError;
-use crate::base::encoding::Encoding;
+use crate::base::encoding::TextEncoding;
 
-pub(super) struct Lines<R> {
+pub(super) struct ExportLineReader<R> {
     /// The first bytes, which told the encoding, and the rest.
     input: Chain<Cursor<Vec<u8>>, R>,
-    encoding: Encoding,
+    encoding: TextEncoding,
     /// The number of the current line.
     pub(super) number: usize,
     /// The current line with its end.
@@ -23,12 +23,12 @@ pub(super) struct Lines<R> {
     written_sum: Option<Context>,
 }
 
-impl<R: BufRead> Lines<R> {
-    pub(super) fn of(mut input: R) -> Result<Lines<R>, ExportError> {
+impl<R: BufRead> ExportLineReader<R> {
+    pub(super) fn of(mut input: R) -> Result<ExportLineReader<R>, ExportError> {
         let mut start = Vec::new();
         input.by_ref().take(4).read_to_end(&mut start)?;
-        Ok(Lines {
-            encoding: Encoding::of(&start),
+        Ok(ExportLineReader {
+            encoding: TextEncoding::of(&start),
             input: Cursor::new(start).chain(input),
             number: 0,
             text: String::new(),

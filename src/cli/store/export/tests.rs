@@ -3,13 +3,13 @@
 use super::*;
 use crate::base::Token;
 
-fn contents() -> Contents {
+fn contents() -> LedgerContents {
     let mark = |token, format| Mark {
         token: Token(token),
         format,
         raised_at_ms: 1_700_000_000_123,
     };
-    let found = Found {
+    let found = RunMarker {
         clean: false,
         settle_after: Duration::from_millis(61_500),
     };
@@ -24,22 +24,22 @@ fn contents() -> Contents {
         sequence: 3,
         name: "a".into(),
         mark: mark(9, TokenFormat::Integer),
-        audit: Audit {
+        audit: ResetAudit {
             from: "12".into(),
             reason: "größer, \"so\"\n".into(),
             by: "127.0.0.1:9".into(),
         },
     }];
-    Contents { marks, resets, found }
+    LedgerContents { marks, resets, found }
 }
 
-fn written(contents: &Contents) -> Vec<u8> {
+fn written(contents: &LedgerContents) -> Vec<u8> {
     let mut out = Vec::new();
-    let whole = Whole {
+    let snapshot = LedgerSnapshot {
         contents: contents.clone(),
         floors: Floors::default(),
     };
-    write(&mut out, "file", 1_700_000_000_000, &whole, &[].into()).unwrap();
+    write(&mut out, "file", 1_700_000_000_000, &snapshot, &[].into()).unwrap();
     out
 }
 
@@ -61,27 +61,27 @@ const RESET: &str = r#"{"is":"reset","sequence":0,"resource":"a","token":"1","fo
 
 #[test]
 fn what_is_written_is_read_back() {
-    for contents in [contents(), Contents::default()] {
+    for contents in [contents(), LedgerContents::default()] {
         let export = read(&*written(&contents)).unwrap();
-        assert_eq!(export.whole.contents, contents);
+        assert_eq!(export.snapshot.contents, contents);
         assert_eq!((&*export.kind, &*export.at), ("file", "2023-11-14T22:13:20.000Z"));
     }
 }
 
 #[test]
 fn an_export_cut_anywhere_is_refused() {
-    let whole = written(&contents());
+    let snapshot = written(&contents());
     // Without its last line feed, it is still complete.
-    for len in 0..whole.len() - 1 {
-        assert!(read(&whole[..len]).is_err(), "length {len}");
+    for len in 0..snapshot.len() - 1 {
+        assert!(read(&snapshot[..len]).is_err(), "length {len}");
     }
 }
 
 #[test]
 fn an_export_with_any_bit_changed_is_refused() {
-    let whole = written(&contents());
-    for at in 0..whole.len() * 8 {
-        let mut bytes = whole.clone();
+    let snapshot = written(&contents());
+    for at in 0..snapshot.len() * 8 {
+        let mut bytes = snapshot.clone();
         bytes[at / 8] ^= 1 << (at % 8);
         assert!(read(&*bytes).is_err(), "bit {at}");
     }
@@ -89,8 +89,8 @@ fn an_export_with_any_bit_changed_is_refused() {
 
 #[test]
 fn lines_added_removed_or_in_another_order_are_refused() {
-    let whole = String::from_utf8(written(&contents())).unwrap();
-    let lines: Vec<&str> = whole.lines().collect();
+    let snapshot = String::from_utf8(written(&contents())).unwrap();
+    let lines: Vec<&str> = snapshot.lines().collect();
     let refused = |lines: &[&str]| read((lines.join("\n") + "\n").as_bytes()).is_err();
     assert!(!refused(&lines));
     for at in 0..lines.len() {
@@ -106,7 +106,7 @@ fn lines_added_removed_or_in_another_order_are_refused() {
             assert!(refused(&other), "lines {at} and the one before");
         }
     }
-    let (line, wrong) = read((whole.clone() + "x\n").as_bytes()).unwrap_err();
+    let (line, wrong) = read((snapshot.clone() + "x\n").as_bytes()).unwrap_err();
     assert_eq!(line, lines.len() + 1);
     assert!(wrong.to_string().contains("more after the last line"), "{wrong}");
 }

@@ -14,34 +14,34 @@ use siphasher::sip128::Hash128;
 
 use crate::base::Token;
 use crate::base::atomic::{AtomicU16, AtomicU32, AtomicU64};
-use crate::decide::fence::Door;
+use crate::decide::fence::FastPath;
 
 /// One fence: its door, and its active state `S` while there is one.
 #[derive(Debug)]
-pub struct Entry<S> {
+pub struct FenceEntry<S> {
     /// Nearly every request needs only this.
-    pub door: Door,
+    pub door: FastPath,
     // The key changes when a free entry is used again. A thread that sees a part of the new key also sees that
     // the door of the old one has shut.
     key_high: AtomicU64,
     key_middle: AtomicU32,
     key_low: AtomicU16,
-    /// See [`Entry::is_only_read`]. No decision depends on it, so all accesses are relaxed.
+    /// See [`FenceEntry::is_only_read`]. No decision depends on it, so all accesses are relaxed.
     only_read: AtomicBool,
     /// Protects `active`. A mutex around it would need 7 bytes of padding, which the key uses instead.
     lock: Mutex<()>,
     active: UnsafeCell<Option<Box<S>>>,
 }
 
-// SAFETY: only `Entry::active` reaches the cell, under the lock. So the bound is that of a mutex.
-unsafe impl<S: Send> Sync for Entry<S> {}
+// SAFETY: only `FenceEntry::active` reaches the cell, under the lock. So the bound is that of a mutex.
+unsafe impl<S: Send> Sync for FenceEntry<S> {}
 
-const _: () = assert!(cfg!(fence_loom) || size_of::<Entry<()>>() <= 48);
+const _: () = assert!(cfg!(fence_loom) || size_of::<FenceEntry<()>>() <= 48);
 
-impl<S> Entry<S> {
-    pub(super) fn new(key: Key, mark: Option<Token>) -> Entry<S> {
-        Entry {
-            door: Door::new(mark),
+impl<S> FenceEntry<S> {
+    pub(super) fn new(key: ResourceKey, mark: Option<Token>) -> FenceEntry<S> {
+        FenceEntry {
+            door: FastPath::new(mark),
             key_high: AtomicU64::new(key.0),
             key_middle: AtomicU32::new(key.1),
             key_low: AtomicU16::new(key.2),
@@ -54,8 +54,8 @@ impl<S> Entry<S> {
     /// The key of the fence's resource.
     #[inline]
     #[must_use]
-    pub fn key(&self) -> Key {
-        Key(
+    pub fn key(&self) -> ResourceKey {
+        ResourceKey(
             self.key_high.load(Acquire),
             self.key_middle.load(Acquire),
             self.key_low.load(Acquire),
@@ -79,13 +79,13 @@ impl<S> Entry<S> {
     }
 
     /// Whether the entry holds nothing except its key, so that another resource can have it.
-    pub(super) fn is_as_new(&self) -> bool {
-        self.door.is_bare() && self.door.committed() == 0 && self.active().is_none()
+    pub(super) fn is_reusable(&self) -> bool {
+        self.door.is_unmarked() && self.door.committed() == 0 && self.active().is_none()
     }
 
     /// Gives a free entry to another resource.
-    pub(super) fn set_key(&self, key: Key) {
-        debug_assert!(self.is_as_new());
+    pub(super) fn set_key(&self, key: ResourceKey) {
+        debug_assert!(self.is_reusable());
         self.key_high.store(key.0, Release);
         self.key_middle.store(key.1, Release);
         self.key_low.store(key.2, Release);
@@ -97,9 +97,9 @@ impl<S> Entry<S> {
 
 /// The keyed hash of a resource's name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Key(u64, u32, u16);
+pub struct ResourceKey(u64, u32, u16);
 
-impl Key {
+impl ResourceKey {
     /// The bits that find the key in a hash table.
     pub(super) fn bits(self) -> u64 {
         self.0
@@ -117,23 +117,23 @@ impl Key {
     }
 }
 
-impl From<Hash128> for Key {
-    fn from(hash: Hash128) -> Key {
-        Key(hash.h1, hash.h2 as u32, (hash.h2 >> 32) as u16)
+impl From<Hash128> for ResourceKey {
+    fn from(hash: Hash128) -> ResourceKey {
+        ResourceKey(hash.h1, hash.h2 as u32, (hash.h2 >> 32) as u16)
     }
 }
 
-impl Hash for Key {
+impl Hash for ResourceKey {
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write_u64(self.bits());
     }
 }
 
-/// A hasher for [`Key`], which is a hash already.
+/// A hasher for [`ResourceKey`], which is a hash already.
 #[derive(Default, Debug)]
-pub(super) struct KeyIsHash(u64);
+pub(super) struct IdentityHasher(u64);
 
-impl Hasher for KeyIsHash {
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }

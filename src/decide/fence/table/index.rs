@@ -10,9 +10,9 @@ use crate::base::atomic::{AtomicU32, Ordering, yield_now};
 
 /// Finds the number of an entry by the entry's hash.
 #[derive(Debug)]
-pub struct Index {
+pub struct EntryIndex {
     /// Each array is twice as large as the one before. The older ones stay, because a reader may still use them.
-    arrays: [OnceLock<Slots>; NUMBER_BITS as usize],
+    arrays: [OnceLock<IndexSlots>; NUMBER_BITS as usize],
     /// Which array has all numbers.
     newest: AtomicU32,
     /// Grows by one before and after each removal.
@@ -23,7 +23,7 @@ pub struct Index {
 
 /// A slot is [`EMPTY`], or has a number and some bits of its hash. These bits save most looks at wrong entries.
 #[derive(Debug)]
-struct Slots(Box<[AtomicU32]>);
+struct IndexSlots(Box<[AtomicU32]>);
 
 /// All shards together have room for a billion entries.
 const NUMBER_BITS: u32 = 26;
@@ -31,12 +31,12 @@ const NUMBER_MASK: u32 = (1 << NUMBER_BITS) - 1;
 const EMPTY: u32 = u32::MAX;
 const SLOTS_MIN: usize = 4;
 
-impl Index {
+impl EntryIndex {
     /// An empty index that takes so many numbers, and some more, before it grows.
-    pub fn with_room_for(numbers: usize) -> Index {
-        let mut arrays: [OnceLock<Slots>; _] = Default::default();
-        arrays[0] = Slots::new(SLOTS_MIN.max(numbers + numbers / 2)).into();
-        Index {
+    pub fn with_room_for(numbers: usize) -> EntryIndex {
+        let mut arrays: [OnceLock<IndexSlots>; _] = Default::default();
+        arrays[0] = IndexSlots::new(SLOTS_MIN.max(numbers + numbers / 2)).into();
+        EntryIndex {
             arrays,
             newest: AtomicU32::new(0),
             moves: AtomicU32::new(0),
@@ -51,7 +51,7 @@ impl Index {
         let slots = self.newest();
         let mut at = slots.first(hash);
         loop {
-            // Pairs with the store in `Slots::put`: a reader that sees a number also sees its entry.
+            // Pairs with the store in `IndexSlots::put`: a reader that sees a number also sees its entry.
             let slot = slots.0[at].load(Ordering::Acquire);
             if slot == EMPTY {
                 return None;
@@ -65,7 +65,7 @@ impl Index {
         }
     }
 
-    /// Like [`Index::find`], but it misses no number that is in the index all the time.
+    /// Like [`EntryIndex::find`], but it misses no number that is in the index all the time.
     pub fn find_surely<T>(&self, hash: u64, check: impl Fn(u32) -> Option<T>) -> Option<T> {
         loop {
             let before = self.moves.load(Ordering::Acquire);
@@ -103,7 +103,7 @@ impl Index {
     }
 
     #[inline]
-    fn newest(&self) -> &Slots {
+    fn newest(&self) -> &IndexSlots {
         // Pairs with the store in `grow`: a reader that sees a new array also sees all numbers in it.
         let newest = self.newest.load(Ordering::Acquire);
         self.arrays[newest as usize]
@@ -113,7 +113,7 @@ impl Index {
 
     fn grow(&self, hash_of: impl Fn(u32) -> u64) {
         let (old, next) = (self.newest(), self.newest.load(Ordering::Relaxed) + 1);
-        let new = self.arrays[next as usize].get_or_init(|| Slots::new(2 * old.0.len()));
+        let new = self.arrays[next as usize].get_or_init(|| IndexSlots::new(2 * old.0.len()));
         let slots = old.0.iter().map(|slot| slot.load(Ordering::Relaxed));
         for number in slots.filter(|slot| *slot != EMPTY).map(|slot| slot & NUMBER_MASK) {
             new.put(number, hash_of(number));
@@ -122,9 +122,9 @@ impl Index {
     }
 }
 
-impl Slots {
-    fn new(len: usize) -> Slots {
-        Slots((0..len).map(|_| AtomicU32::new(EMPTY)).collect())
+impl IndexSlots {
+    fn new(len: usize) -> IndexSlots {
+        IndexSlots((0..len).map(|_| AtomicU32::new(EMPTY)).collect())
     }
 
     /// Scales the upper half of the hash to the array's length, which need not be a power of two.

@@ -1,11 +1,11 @@
-//! The table of all fences: a concurrent map from a resource to its [`Entry`].
+//! The table of all fences: a concurrent map from a resource to its [`FenceEntry`].
 //!
 //! A request with an open token finds its fence in an index, without a lock and without a count of references
-//! ([`Table::glance`]). Everything else *pins* the fence: a second map, which has locks, counts its users. A
+//! ([`FenceTable::get_unpinned`]). Everything else *pins* the fence: a second map, which has locks, counts its users. A
 //! *bare* fence has no mark yet. It is only in that map, and stays only while it is in use, because writes
 //! without a token can name any number of resources. A fence keeps its address when it gets its mark.
 //!
-//! A fence with a mark stays until [`Table::remove`]. Entries are never freed, but go to other resources. So
+//! A fence with a mark stays until [`FenceTable::remove`]. Entries are never freed, but go to other resources. So
 //! a reference without a pin stays valid memory, and the door's generation shows whether it is still the same
 //! fence.
 //!
@@ -22,40 +22,40 @@ use std::hash::{BuildHasher, BuildHasherDefault, RandomState};
 use std::ops::Deref;
 
 use dashmap::DashMap;
-use dashmap::mapref::entry::Entry as Place;
+use dashmap::mapref::entry::Entry as MapEntry;
 use siphasher::sip128::SipHasher13;
 
-use self::entry::KeyIsHash;
-pub use self::entry::{Entry, Key};
-use self::shard::Shard;
-use super::{Door, Generation};
+use self::entry::IdentityHasher;
+pub use self::entry::{FenceEntry, ResourceKey};
+use self::shard::TableShard;
+use super::{FastPath, Generation};
 use crate::base::Token;
 
 /// The concurrent map of all fences. `S` is the state of a fence at which something is under way.
 #[derive(Debug)]
-pub struct Table<S> {
-    shards: Box<[Shard<S>; SHARDS]>,
+pub struct FenceTable<S> {
+    shards: Box<[TableShard<S>; SHARDS]>,
     /// The fences that are pinned or bare. A key enters and leaves the index only under this map's lock.
-    pins: DashMap<Key, Pins, BuildHasherDefault<KeyIsHash>>,
+    pins: DashMap<ResourceKey, PinCount, BuildHasherDefault<IdentityHasher>>,
     secret: (u64, u64),
     /// Whether the gate has to join each resource.
-    begins_away: bool,
+    begins_unjoined: bool,
 }
 
 /// With fewer shards, the growth of one index would delay a request for longer.
 const SHARDS: usize = 16;
 
 #[derive(Debug)]
-struct Pins {
+struct PinCount {
     /// The number of the entry in its shard.
     number: u32,
     users: usize,
     is_indexed: bool,
 }
 
-/// What [`Table::doze`] has found.
+/// What [`FenceTable::mark_idle`] has found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Usage {
+pub enum FenceUsage {
     /// The table has no such fence.
     Absent,
     /// The fence is in use, or was used since the last look.
@@ -65,53 +65,53 @@ pub enum Usage {
 }
 
 /// A fence in use. The table keeps the fence for as long as this value lives, unless it is from
-/// [`Table::glance`].
-pub struct Held<'t, S> {
-    entry: &'t Entry<S>,
+/// [`FenceTable::get_unpinned`].
+pub struct FenceHandle<'t, S> {
+    entry: &'t FenceEntry<S>,
     /// The table, if this value pins the fence.
-    counted_in: Option<&'t Table<S>>,
+    pinned_in: Option<&'t FenceTable<S>>,
 }
 
-impl<S> Table<S> {
+impl<S> FenceTable<S> {
     /// The key of a resource's name.
     #[must_use]
-    pub fn key(&self, name: &str) -> Key {
-        Key::from(SipHasher13::new_with_keys(self.secret.0, self.secret.1).hash(name.as_bytes()))
+    pub fn key(&self, name: &str) -> ResourceKey {
+        ResourceKey::from(SipHasher13::new_with_keys(self.secret.0, self.secret.1).hash(name.as_bytes()))
     }
 
     /// The fence of `key` and its generation, if it has a mark. This counts as a use. It takes no lock, and can
     /// miss the fence. The result is no pin: only what the door says for this generation is about `key`.
     #[inline(always)]
     #[must_use]
-    pub fn glance(&self, key: Key) -> Option<(Held<'_, S>, Generation)> {
+    pub fn get_unpinned(&self, key: ResourceKey) -> Option<(FenceHandle<'_, S>, Generation)> {
         let entry = self.shard(key).find(key)?;
         let generation = entry.door.touch()?;
-        let counted_in = None;
+        let pinned_in = None;
         // The entry may have gone to another resource before its generation was read.
-        (entry.key() == key).then_some((Held { entry, counted_in }, generation))
+        (entry.key() == key).then_some((FenceHandle { entry, pinned_in }, generation))
     }
 
     /// The fence of `key`, if there is one.
     #[must_use]
-    pub fn get(&self, key: Key) -> Option<Held<'_, S>> {
+    pub fn get(&self, key: ResourceKey) -> Option<FenceHandle<'_, S>> {
         let mut pins = match self.pins.entry(key) {
-            Place::Occupied(place) => place.into_ref(),
-            Place::Vacant(place) => place.insert(self.indexed(key)?),
+            MapEntry::Occupied(map_entry) => map_entry.into_ref(),
+            MapEntry::Vacant(map_entry) => map_entry.insert(self.indexed(key)?),
         };
         Some(self.add_user(key, &mut pins))
     }
 
     /// The fence of `key`. If there is none, adds one without a mark.
     #[must_use]
-    pub fn get_or_bare(&self, key: Key) -> Held<'_, S> {
+    pub fn get_or_insert(&self, key: ResourceKey) -> FenceHandle<'_, S> {
         // Under the lock, because a second fence for the same key would let stale writes through.
         let mut pins = self.pins.entry(key).or_insert_with(|| {
             self.indexed(key).unwrap_or_else(|| {
-                let number = self.shard(key).add_bare(key);
-                if self.begins_away {
-                    self.shard(key).entry(number).door.begin_away();
+                let number = self.shard(key).add_unmarked(key);
+                if self.begins_unjoined {
+                    self.shard(key).entry(number).door.begin_unjoined();
                 }
-                Pins {
+                PinCount {
                     number,
                     users: 0,
                     is_indexed: false,
@@ -122,26 +122,26 @@ impl<S> Table<S> {
     }
 
     /// Whether the fence was used since the last call. `is_idle` judges its active state.
-    pub fn doze(&self, key: Key, is_idle: impl FnOnce(&S) -> bool) -> Usage {
+    pub fn mark_idle(&self, key: ResourceKey, is_idle: impl FnOnce(&S) -> bool) -> FenceUsage {
         let locked = self.pins.entry(key);
-        if let Place::Occupied(pins) = &locked {
+        if let MapEntry::Occupied(pins) = &locked {
             return still_used(self.shard(key).entry(pins.get().number));
         }
         let Some(number) = self.shard(key).number_of(key) else {
-            return Usage::Absent;
+            return FenceUsage::Absent;
         };
         let entry = self.shard(key).entry(number);
         let active = entry.active();
         if entry.door.committed() > 0 || !active.as_deref().is_none_or(is_idle) {
             return still_used(entry);
         }
-        let mark = entry.door.mark().filter(|_| entry.door.doze());
-        mark.map_or(Usage::Used, Usage::Idle)
+        let mark = entry.door.mark().filter(|_| entry.door.mark_idle());
+        mark.map_or(FenceUsage::Used, FenceUsage::Idle)
     }
 
-    /// Removes the fence if it is still as [`Table::doze`] has found it: idle, and with this mark.
-    pub fn remove(&self, key: Key, mark: Token, is_idle: impl FnOnce(&S) -> bool) -> bool {
-        let Place::Vacant(_locked) = self.pins.entry(key) else {
+    /// Removes the fence if it is still as [`FenceTable::mark_idle`] has found it: idle, and with this mark.
+    pub fn remove(&self, key: ResourceKey, mark: Token, is_idle: impl FnOnce(&S) -> bool) -> bool {
+        let MapEntry::Vacant(_locked) = self.pins.entry(key) else {
             return false;
         };
         let shard = self.shard(key);
@@ -150,23 +150,23 @@ impl<S> Table<S> {
         };
         let entry = shard.entry(number);
         let mut active = entry.active();
-        let goes =
+        let is_removed =
             active.as_deref().is_none_or(is_idle) && entry.door.mark() == Some(mark) && entry.door.retire();
-        if goes {
+        if is_removed {
             *active = None;
             drop(active);
             shard.remove(number);
         }
-        goes
+        is_removed
     }
 
     /// Makes the fence away if nothing has used it since the last call. True if it is away then, or absent. A fence
     /// without a mark leaves the table, and with `evicts` every fence does.
-    pub(crate) fn leave(&self, key: Key, evicts: bool, is_idle: impl FnOnce(&S) -> bool) -> bool {
+    pub(crate) fn leave(&self, key: ResourceKey, evicts: bool, is_idle: impl FnOnce(&S) -> bool) -> bool {
         let (locked, shard) = (self.pins.entry(key), self.shard(key));
         let (number, is_pinned) = match &locked {
-            Place::Occupied(pins) => (Some(pins.get().number), pins.get().users > 0),
-            Place::Vacant(_) => (shard.number_of(key), false),
+            MapEntry::Occupied(pins) => (Some(pins.get().number), pins.get().users > 0),
+            MapEntry::Vacant(_) => (shard.number_of(key), false),
         };
         let Some(number) = number else { return true };
         let entry = shard.entry(number);
@@ -178,13 +178,13 @@ impl<S> Table<S> {
         if !entry.door.leave() {
             return false;
         }
-        if evicts || matches!(locked, Place::Occupied(_)) {
+        if evicts || matches!(locked, MapEntry::Occupied(_)) {
             entry.door.clear();
             *active = None;
             drop(active);
             match locked {
-                Place::Occupied(pins) => shard.free(pins.remove().number),
-                Place::Vacant(_locked) => shard.remove(number),
+                MapEntry::Occupied(pins) => shard.free(pins.remove().number),
+                MapEntry::Vacant(_locked) => shard.remove(number),
             }
         }
         true
@@ -193,26 +193,26 @@ impl<S> Table<S> {
     /// How many fences there are.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.shards.iter().map(Shard::count).sum()
+        self.shards.iter().map(TableShard::count).sum()
     }
 
-    /// Calls `see` for each fence that has an active state. `see` must not use the table, or it could
+    /// Calls `visit` for each fence that has an active state. `visit` must not use the table, or it could
     /// deadlock.
-    pub fn each_active(&self, mut see: impl FnMut(&Door, &S)) {
+    pub fn each_active(&self, mut visit: impl FnMut(&FastPath, &S)) {
         for entry in self.entries() {
             if let Some(active) = entry.active().as_deref() {
-                see(&entry.door, active);
+                visit(&entry.door, active);
             }
         }
     }
 
     /// All entries, also the free ones. None is pinned.
-    pub(crate) fn entries(&self) -> impl Iterator<Item = &Entry<S>> {
-        self.shards.iter().flat_map(Shard::entries)
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &FenceEntry<S>> {
+        self.shards.iter().flat_map(TableShard::entries)
     }
 
     /// How many fences have neither a mark nor a user.
-    pub(crate) fn unused_bare(&self) -> usize {
+    pub(crate) fn unused_unmarked(&self) -> usize {
         self.pins
             .iter()
             .filter(|pins| !pins.is_indexed && pins.users == 0)
@@ -220,43 +220,43 @@ impl<S> Table<S> {
     }
 
     /// The keys of the fences that may have no mark. The time for this doesn't grow with the marks.
-    pub(crate) fn bare_keys(&self) -> Vec<Key> {
-        let bare = self.pins.iter().filter(|pins| !pins.is_indexed);
-        bare.map(|pins| *pins.key()).collect()
+    pub(crate) fn unmarked_keys(&self) -> Vec<ResourceKey> {
+        let unmarked = self.pins.iter().filter(|pins| !pins.is_indexed);
+        unmarked.map(|pins| *pins.key()).collect()
     }
 
-    fn shard(&self, key: Key) -> &Shard<S> {
+    fn shard(&self, key: ResourceKey) -> &TableShard<S> {
         &self.shards[key.shard(SHARDS)]
     }
 
     /// The caller must hold the lock of `key` in `pins`.
-    fn indexed(&self, key: Key) -> Option<Pins> {
-        Some(Pins {
+    fn indexed(&self, key: ResourceKey) -> Option<PinCount> {
+        Some(PinCount {
             number: self.shard(key).number_of(key)?,
             users: 0,
             is_indexed: true,
         })
     }
 
-    fn add_user(&self, key: Key, pins: &mut Pins) -> Held<'_, S> {
+    fn add_user(&self, key: ResourceKey, pins: &mut PinCount) -> FenceHandle<'_, S> {
         pins.users += 1;
-        Held {
+        FenceHandle {
             entry: self.shard(key).entry(pins.number),
-            counted_in: Some(self),
+            pinned_in: Some(self),
         }
     }
 
     /// Puts the fence into the index if it has got a mark, and removes it if it is not needed any more.
     #[cold]
-    fn remove_user(&self, entry: &Entry<S>) {
+    fn remove_user(&self, entry: &FenceEntry<S>) {
         let key = entry.key();
         self.pins.remove_if_mut(&key, |_, pins| {
             pins.users -= 1;
-            if !pins.is_indexed && !entry.door.is_bare() {
-                self.shard(key).keep(pins.number);
+            if !pins.is_indexed && !entry.door.is_unmarked() {
+                self.shard(key).add_to_index(pins.number);
                 pins.is_indexed = true;
             }
-            let is_free = pins.users == 0 && !pins.is_indexed && entry.is_as_new();
+            let is_free = pins.users == 0 && !pins.is_indexed && entry.is_reusable();
             if is_free {
                 self.shard(key).free(pins.number);
             }
@@ -266,19 +266,19 @@ impl<S> Table<S> {
 }
 
 /// The use may end right after this look, so the next look counts it too.
-fn still_used<S>(entry: &Entry<S>) -> Usage {
+fn still_used<S>(entry: &FenceEntry<S>) -> FenceUsage {
     entry.door.touch();
-    Usage::Used
+    FenceUsage::Used
 }
 
-impl<S> Held<'_, S> {
+impl<S> FenceHandle<'_, S> {
     /// The same fence, without a pin if it needs none. The caller must know its generation from before.
     #[inline]
-    pub(crate) fn loosely(&self) -> Self {
+    pub(crate) fn clone_unpinned(&self) -> Self {
         match self.door.touch() {
-            Some(_) => Held {
+            Some(_) => FenceHandle {
                 entry: self.entry,
-                counted_in: None,
+                pinned_in: None,
             },
             None => self.clone(),
         }
@@ -286,38 +286,38 @@ impl<S> Held<'_, S> {
 
     /// Whether the fence has left the table. `tag` is that of its key. Exact only under the entry's lock.
     pub(crate) fn has_left(&self, tag: u32) -> bool {
-        self.counted_in.is_none() && (self.door.is_bare() || self.key().tag() != tag)
+        self.pinned_in.is_none() && (self.door.is_unmarked() || self.key().tag() != tag)
     }
 }
 
-impl<S> Deref for Held<'_, S> {
-    type Target = Entry<S>;
+impl<S> Deref for FenceHandle<'_, S> {
+    type Target = FenceEntry<S>;
 
-    fn deref(&self) -> &Entry<S> {
+    fn deref(&self) -> &FenceEntry<S> {
         self.entry
     }
 }
 
-impl<S> Clone for Held<'_, S> {
+impl<S> Clone for FenceHandle<'_, S> {
     #[inline]
     fn clone(&self) -> Self {
-        match self.counted_in {
+        match self.pinned_in {
             Some(table) => table.get(self.key()).expect("a fence in use stays in the table"),
-            None => Held { ..*self },
+            None => FenceHandle { ..*self },
         }
     }
 }
 
-impl<S> Drop for Held<'_, S> {
+impl<S> Drop for FenceHandle<'_, S> {
     #[inline]
     fn drop(&mut self) {
-        if let Some(table) = self.counted_in {
+        if let Some(table) = self.pinned_in {
             table.remove_user(self.entry);
         }
     }
 }
 
-impl<S> std::fmt::Debug for Held<'_, S> {
+impl<S> std::fmt::Debug for FenceHandle<'_, S> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.door.fmt(f)
     }
@@ -326,25 +326,25 @@ impl<S> std::fmt::Debug for Held<'_, S> {
 /// Collects the ledger's marks at a start. The indexes are made at the end, each in one pass and in the right
 /// size (`cargo bench --bench peers -- marks`).
 #[derive(Debug)]
-pub struct TableBuilder<S>(Table<S>);
+pub struct FenceTableBuilder<S>(FenceTable<S>);
 
-impl<S> Default for TableBuilder<S> {
+impl<S> Default for FenceTableBuilder<S> {
     #[expect(
         clippy::disallowed_methods,
         reason = "the hash's secret key: no decision depends on it"
     )]
     fn default() -> Self {
-        TableBuilder(Table {
+        FenceTableBuilder(FenceTable {
             shards: Box::default(),
             pins: DashMap::default(),
-            begins_away: false,
+            begins_unjoined: false,
             // The standard library takes its random keys from the system.
             secret: (RandomState::new().hash_one(0u8), RandomState::new().hash_one(1u8)),
         })
     }
 }
 
-impl<S> TableBuilder<S> {
+impl<S> FenceTableBuilder<S> {
     /// Adds a mark. Of two marks for one resource, the higher one stays.
     pub fn load(&mut self, name: &str, mark: Token) {
         let key = self.0.key(name);
@@ -353,17 +353,17 @@ impl<S> TableBuilder<S> {
 
     /// The table with these marks.
     #[must_use]
-    pub fn build(mut self) -> Table<S> {
-        self.0.shards.iter_mut().for_each(Shard::index_loaded);
+    pub fn build(mut self) -> FenceTable<S> {
+        self.0.shards.iter_mut().for_each(TableShard::index_loaded);
         self.0
     }
 
     /// The same for a gate that has to join each resource.
-    pub(crate) fn build_away(self) -> Table<S> {
+    pub(crate) fn build_unjoined(self) -> FenceTable<S> {
         let mut table = self.build();
-        table.begins_away = true;
-        let entries = table.shards.iter().flat_map(Shard::entries);
-        entries.for_each(|entry| entry.door.begin_away());
+        table.begins_unjoined = true;
+        let entries = table.shards.iter().flat_map(TableShard::entries);
+        entries.for_each(|entry| entry.door.begin_unjoined());
         table
     }
 }

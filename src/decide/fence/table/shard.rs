@@ -3,54 +3,54 @@
 use append_only_vec::AppendOnlyVec;
 use parking_lot::Mutex;
 
-use super::entry::{Entry, Key};
-use super::index::Index;
+use super::entry::{FenceEntry, ResourceKey};
+use super::index::EntryIndex;
 use crate::base::Token;
-use crate::base::per_thread::Apart;
-use crate::decide::fence::Door;
+use crate::base::per_thread::CachePadded;
+use crate::decide::fence::FastPath;
 
 #[derive(Debug)]
-pub struct Shard<S> {
-    entries: AppendOnlyVec<Entry<S>>,
-    index: Index,
+pub struct TableShard<S> {
+    entries: AppendOnlyVec<FenceEntry<S>>,
+    index: EntryIndex,
     /// The numbers of the entries that no resource has. Apart, so that its writers don't slow lookups down.
-    free: Apart<Mutex<Vec<u32>>>,
+    free: CachePadded<Mutex<Vec<u32>>>,
 }
 
-impl<S> Default for Shard<S> {
+impl<S> Default for TableShard<S> {
     fn default() -> Self {
-        Shard {
+        TableShard {
             entries: AppendOnlyVec::new(),
-            index: Index::with_room_for(0),
-            free: Apart::default(),
+            index: EntryIndex::with_room_for(0),
+            free: CachePadded::default(),
         }
     }
 }
 
-impl<S> Shard<S> {
+impl<S> TableShard<S> {
     /// The entry of `key`, if it is in the index. While entries leave, it can miss one, and the result can
     /// belong to another resource at any time.
     #[inline]
-    pub fn find(&self, key: Key) -> Option<&Entry<S>> {
+    pub fn find(&self, key: ResourceKey) -> Option<&FenceEntry<S>> {
         self.index.find(key.bits(), |number| {
             Some(self.entry(number)).filter(|entry| entry.key() == key)
         })
     }
 
     /// The number of the entry of `key`. The caller must keep this key from entering and leaving the index.
-    pub fn number_of(&self, key: Key) -> Option<u32> {
+    pub fn number_of(&self, key: ResourceKey) -> Option<u32> {
         self.index.find_surely(key.bits(), |number| {
             (self.entry(number).key() == key).then_some(number)
         })
     }
 
     #[inline]
-    pub fn entry(&self, number: u32) -> &Entry<S> {
+    pub fn entry(&self, number: u32) -> &FenceEntry<S> {
         &self.entries[number as usize]
     }
 
     /// All entries, also the free ones.
-    pub fn entries(&self) -> impl Iterator<Item = &Entry<S>> {
+    pub fn entries(&self) -> impl Iterator<Item = &FenceEntry<S>> {
         self.entries.iter()
     }
 
@@ -61,15 +61,15 @@ impl<S> Shard<S> {
     }
 
     /// Returns the number of an entry without a mark, which now has this key.
-    pub fn add_bare(&self, key: Key) -> u32 {
+    pub fn add_unmarked(&self, key: ResourceKey) -> u32 {
         // The lock also covers the push, because two pushes at the same time would spin.
         let mut free = self.free.0.lock();
         let reused = free.pop().inspect(|number| self.entry(*number).set_key(key));
-        reused.unwrap_or_else(|| self.entries.push(Entry::new(key, None)) as u32)
+        reused.unwrap_or_else(|| self.entries.push(FenceEntry::new(key, None)) as u32)
     }
 
     /// Puts an entry into the index.
-    pub fn keep(&self, number: u32) {
+    pub fn add_to_index(&self, number: u32) {
         self.index.add(number, |number| self.entry(number).key().bits());
     }
 
@@ -85,24 +85,24 @@ impl<S> Shard<S> {
         self.free.0.lock().push(number);
     }
 
-    /// Adds an entry, which can be found after [`Shard::index_loaded`].
-    pub fn load(&mut self, key: Key, mark: Token) {
-        self.entries.push_mut(Entry::new(key, Some(mark)));
+    /// Adds an entry, which can be found after [`TableShard::index_loaded`].
+    pub fn load(&mut self, key: ResourceKey, mark: Token) {
+        self.entries.push_mut(FenceEntry::new(key, Some(mark)));
     }
 
     /// Makes the index of the loaded entries. Of two entries with one key, the first gets the higher mark.
     pub fn index_loaded(&mut self) {
-        self.index = Index::with_room_for(self.entries.len());
+        self.index = EntryIndex::with_room_for(self.entries.len());
         for number in 0..self.entries.len() as u32 {
             let key = self.entry(number).key();
             let has_key = |other| (self.entry(other).key() == key).then_some(other);
             let Some(first) = self.index.find(key.bits(), has_key) else {
-                self.keep(number);
+                self.add_to_index(number);
                 continue;
             };
             let mark = self.entry(first).door.mark().max(self.entry(number).door.mark());
-            self.entries[first as usize].door = Door::new(mark);
-            self.entries[number as usize].door = Door::new(None);
+            self.entries[first as usize].door = FastPath::new(mark);
+            self.entries[number as usize].door = FastPath::new(None);
             self.free(number);
         }
     }

@@ -2,21 +2,21 @@
 
 use std::sync::Barrier;
 
-use super::index::Index;
-use super::{Held, SHARDS, Shard, Table, TableBuilder, Usage};
+use super::index::EntryIndex;
+use super::{FenceHandle, FenceTable, FenceTableBuilder, FenceUsage, SHARDS, TableShard};
 use crate::base::Token;
 use crate::decide::fence::Claim;
 
-fn empty() -> Table<()> {
-    TableBuilder::default().build()
+fn empty() -> FenceTable<()> {
+    FenceTableBuilder::default().build()
 }
 
-fn mark_of(table: &Table<()>, name: &str) -> Option<u128> {
+fn mark_of(table: &FenceTable<()>, name: &str) -> Option<u128> {
     Some(table.get(table.key(name))?.door.mark()?.0)
 }
 
 /// Raises the mark by one, or sets it to one.
-fn raise(fence: &Held<'_, ()>) {
+fn raise(fence: &FenceHandle<'_, ()>) {
     let _locked = fence.active();
     fence.door.shut();
     fence
@@ -26,36 +26,36 @@ fn raise(fence: &Held<'_, ()>) {
 
 #[test]
 fn of_several_loaded_marks_the_highest_stays() {
-    let mut builder = TableBuilder::default();
+    let mut builder = FenceTableBuilder::default();
     for step in [1, 2, 0] {
         (0..1_000).for_each(|n| builder.load(&n.to_string(), Token(n + step)));
     }
     let table = builder.build();
     assert_eq!(table.count(), 1_000);
     // These take the entries that became free.
-    (1_000..5_000).for_each(|n| raise(&table.get_or_bare(table.key(&n.to_string()))));
+    (1_000..5_000).for_each(|n| raise(&table.get_or_insert(table.key(&n.to_string()))));
     (0..1_000).for_each(|n| assert_eq!(mark_of(&table, &n.to_string()), Some(n + 2)));
     (1_000..5_000).for_each(|n| assert_eq!(mark_of(&table, &n.to_string()), Some(1)));
 }
 
 #[test]
-fn a_bare_fence_leaves_with_its_last_user_and_its_entry_is_used_again() {
+fn a_unmarked_fence_leaves_with_its_last_user_and_its_entry_is_used_again() {
     let table = empty();
     for key in (0..1_000).map(|n| table.key(&n.to_string())) {
-        let second = table.get_or_bare(key).clone();
+        let second = table.get_or_insert(key).clone();
         assert!(table.get(key).is_some());
         drop(second);
         assert!(table.get(key).is_none());
     }
     assert_eq!(table.count(), 0);
-    assert!(table.shards.iter().flat_map(Shard::entries).count() <= SHARDS);
+    assert!(table.shards.iter().flat_map(TableShard::entries).count() <= SHARDS);
 }
 
 #[test]
-fn a_bare_fence_stays_while_it_has_an_active_state() {
+fn a_unmarked_fence_stays_while_it_has_an_active_state() {
     let table = empty();
     let key = table.key("a");
-    *table.get_or_bare(key).active() = Some(Box::new(()));
+    *table.get_or_insert(key).active() = Some(Box::new(()));
     assert!(table.get(key).unwrap().active().take().is_some());
     assert!(table.get(key).is_none());
 }
@@ -64,10 +64,10 @@ fn a_bare_fence_stays_while_it_has_an_active_state() {
 fn users_from_before_and_after_the_first_mark_share_one_fence() {
     let table = empty();
     let key = table.key("a");
-    let early = table.get_or_bare(key);
-    raise(&table.get_or_bare(key));
-    assert!(table.bare_keys().is_empty());
-    raise(&table.get_or_bare(key));
+    let early = table.get_or_insert(key);
+    raise(&table.get_or_insert(key));
+    assert!(table.unmarked_keys().is_empty());
+    raise(&table.get_or_insert(key));
     raise(&early.clone());
     raise(&early);
     drop(early);
@@ -85,8 +85,8 @@ fn threads_that_race_for_new_resources_lose_no_raise() {
                 together.wait();
             }
             let key = table.key(&n.to_string());
-            drop(table.get_or_bare(key));
-            let fence = table.get_or_bare(key);
+            drop(table.get_or_insert(key));
+            let fence = table.get_or_insert(key);
             raise(&table.get(key).unwrap());
             assert_eq!(fence.clone().key(), key);
         }
@@ -98,7 +98,7 @@ fn threads_that_race_for_new_resources_lose_no_raise() {
 
 #[test]
 fn equal_hashes_at_the_end_of_the_index_are_all_found() {
-    let index = Index::with_room_for(0);
+    let index = EntryIndex::with_room_for(0);
     let find = |wanted| index.find(u64::MAX, |number| (number == wanted).then_some(number));
     for number in 0..100 {
         assert_eq!(find(number), None);
@@ -107,47 +107,50 @@ fn equal_hashes_at_the_end_of_the_index_are_all_found() {
     }
 }
 
-fn forget(table: &Table<()>, name: &str) -> bool {
+fn forget(table: &FenceTable<()>, name: &str) -> bool {
     let key = table.key(name);
-    table.doze(key, |()| false);
-    matches!(table.doze(key, |()| false), Usage::Idle(mark) if table.remove(key, mark, |()| false))
+    table.mark_idle(key, |()| false);
+    matches!(table.mark_idle(key, |()| false), FenceUsage::Idle(mark) if table.remove(key, mark, |()| false))
 }
 
 #[test]
 fn a_fence_that_is_pinned_committed_active_or_just_used_stays() {
     let table = empty();
     let (key, claim) = (table.key("a"), Claim::Token(Token(1)));
-    let pinned = table.get_or_bare(key);
+    let pinned = table.get_or_insert(key);
     raise(&pinned);
     assert!(!forget(&table, "a"));
     drop(pinned);
-    let (fence, _) = table.glance(key).unwrap();
+    let (fence, _) = table.get_unpinned(key).unwrap();
     assert!(fence.door.commit(claim) && !forget(&table, "a") && !fence.door.settle());
     *fence.active() = Some(Box::new(()));
     assert!(!forget(&table, "a"));
     *fence.active() = None;
-    assert_eq!(table.doze(key, |()| false), Usage::Used);
-    assert_eq!(table.doze(key, |()| false), Usage::Idle(Token(1)));
-    assert!(table.glance(key).is_some() && !table.remove(key, Token(1), |()| false));
+    assert_eq!(table.mark_idle(key, |()| false), FenceUsage::Used);
+    assert_eq!(table.mark_idle(key, |()| false), FenceUsage::Idle(Token(1)));
+    assert!(table.get_unpinned(key).is_some() && !table.remove(key, Token(1), |()| false));
     assert!(forget(&table, "a"));
-    assert_eq!((table.doze(key, |()| false), table.count()), (Usage::Absent, 0));
+    assert_eq!(
+        (table.mark_idle(key, |()| false), table.count()),
+        (FenceUsage::Absent, 0)
+    );
 }
 
 #[test]
-fn entries_are_used_again_and_an_old_glance_fits_none_of_their_later_fences() {
+fn entries_are_used_again_and_an_old_unpinned_handle_fits_none_of_their_later_fences() {
     let table = empty();
-    raise(&table.get_or_bare(table.key("first")));
-    let (old, generation) = table.glance(table.key("first")).unwrap();
+    raise(&table.get_or_insert(table.key("first")));
+    let (old, generation) = table.get_unpinned(table.key("first")).unwrap();
     assert!(forget(&table, "first"));
     for n in 0..20_000 {
-        raise(&table.get_or_bare(table.key(&n.to_string())));
+        raise(&table.get_or_insert(table.key(&n.to_string())));
         assert!(!old.door.commit_in(Claim::Token(Token(1)), Some(generation)));
         assert!(old.has_left(table.key("first").tag()));
         assert!(n < 500 || forget(&table, &(n - 500).to_string()));
     }
     (19_500..20_000).for_each(|n| assert_eq!(mark_of(&table, &n.to_string()), Some(1)));
     assert_eq!(table.count(), 500);
-    assert!(table.shards.iter().flat_map(Shard::entries).count() < 1_500);
+    assert!(table.shards.iter().flat_map(TableShard::entries).count() < 1_500);
 }
 
 #[test]
@@ -156,13 +159,13 @@ fn a_fence_is_never_made_twice_while_its_neighbours_leave() {
     std::thread::scope(|scope| {
         let churn = scope.spawn(|| {
             for name in (0..30_000).map(|n| format!("passing {n}")) {
-                raise(&table.get_or_bare(table.key(&name)));
+                raise(&table.get_or_insert(table.key(&name)));
                 assert!(forget(&table, &name));
             }
         });
         for round in 1.. {
             for name in (0..100).map(|n| n.to_string()) {
-                raise(&table.get_or_bare(table.key(&name)));
+                raise(&table.get_or_insert(table.key(&name)));
                 assert_eq!(mark_of(&table, &name), Some(round));
             }
             if churn.is_finished() {

@@ -1,28 +1,29 @@
 //! Compares the rules of a database with each other, for the warnings of `check` and for reloads.
 
-use super::{DatabaseRule, DatabaseRules, LoginSource, Naming, patterns_in};
+use super::{DatabaseRule, DatabaseRules, LoginSource, ResourceNaming, patterns_in};
 use crate::decide::rules::fold::folded;
 use crate::decide::rules::glob::fits;
-use crate::decide::rules::index::{Field, Sketch};
-use crate::decide::rules::overlap::{self, Comparison};
+use crate::decide::rules::index::{IndexField, PatternSketch};
+use crate::decide::rules::overlap::{self, RulesComparison};
 use crate::decide::rules::{
-    AnyRule, Demands, Fenced, Former, Rename, Renaming, RuleTerms, Rules, changes_locks,
+    AnyRule, FenceRename, FenceSummary, FormerRules, RenameEffect, RuleConstraints, RuleList, RuleTerms,
+    changes_locks,
 };
 
-impl Rules for DatabaseRules {
+impl RuleList for DatabaseRules {
     fn terms(&self) -> impl Iterator<Item = &RuleTerms> {
         self.rules.iter().map(|rule| &rule.terms)
     }
 
-    fn former(&self) -> &Former<Self> {
+    fn former(&self) -> &FormerRules<Self> {
         &self.former
     }
 
-    fn renaming(&self, before: &Self) -> Renaming {
+    fn renaming(&self, before: &Self) -> RenameEffect {
         self.compare(before).renaming
     }
 
-    fn renamed_fences(&self, before: &Self) -> Vec<Rename> {
+    fn renamed_fences(&self, before: &Self) -> Vec<FenceRename> {
         overlap::renamed_fences(&self.rules, &before.rules)
     }
 
@@ -32,17 +33,18 @@ impl Rules for DatabaseRules {
 }
 
 impl DatabaseRules {
-    fn compare(&self, before: &Self) -> Comparison {
-        let lists = [self, before].map(|list| (&list.rules[..], list.former.applied(list.unmatched)));
+    fn compare(&self, before: &Self) -> RulesComparison {
+        let lists =
+            [self, before].map(|list| (&list.rules[..], list.former.effective_policy(list.unmatched)));
         self.former.shortcuts.compare(&before.former.shortcuts, lists)
     }
 }
 
 impl AnyRule for DatabaseRule {
-    fn fences(&self) -> impl Iterator<Item = Fenced> {
+    fn fences(&self) -> impl Iterator<Item = FenceSummary> {
         self.fences
             .iter()
-            .map(|fence| self.fenced(self.shape(&fence.resource), fence.format, fence.max_step))
+            .map(|fence| self.fence_summary(self.shape(&fence.resource), fence.format, fence.max_step))
     }
 
     fn covers(&self, later: &Self) -> bool {
@@ -68,20 +70,20 @@ impl AnyRule for DatabaseRule {
             && (meet(&self.user, &other.user) || self.stripped().ne(other.stripped()))
     }
 
-    fn demands(&self) -> Demands {
-        let mut demands = Demands::default();
-        let databases: Vec<_> = patterns_in(&self.database).map(Sketch::glob).collect();
-        demands.one_of(&Field::Whole, &databases);
+    fn demands(&self) -> RuleConstraints {
+        let mut constraints = RuleConstraints::default();
+        let databases: Vec<_> = patterns_in(&self.database).map(PatternSketch::glob).collect();
+        constraints.one_of(&IndexField::Whole, &databases);
         // Otherwise the pattern is for what is left of the user's name without the token.
         if !self.fences.iter().any(|fence| fence.strip) {
-            demands.one_of(&Field::User, &[Sketch::glob(&self.user)]);
+            constraints.one_of(&IndexField::User, &[PatternSketch::glob(&self.user)]);
         }
-        demands
+        constraints
     }
 
     fn captures_like(&self, other: &Self) -> bool {
         let mut fences = self.fences.iter().chain(&other.fences);
-        fences.all(|fence| matches!(fence.resource, Naming::Template(_)))
+        fences.all(|fence| matches!(fence.resource, ResourceNaming::Template(_)))
     }
 
     fn naming(&self) -> impl PartialEq {

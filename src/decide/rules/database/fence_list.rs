@@ -5,11 +5,11 @@
 
 use percent_encoding::percent_decode;
 
-use super::{DatabaseFence, DatabaseRule, Login, Naming};
+use super::{DatabaseFence, DatabaseLogin, DatabaseRule, ResourceNaming};
 use crate::base::Reason;
 use crate::decide::rules::fold::fold;
-use crate::decide::rules::verdict::{Claims, Extracted, Fault, Objection};
-use crate::decide::rules::{Locks, Sender, Sent};
+use crate::decide::rules::verdict::{ExtractedClaim, ObjectionKind, RequestClaims, RuleObjection};
+use crate::decide::rules::{ClientIdentity, ClientLocks, RawToken};
 
 impl DatabaseRule {
     /// Whether a setting or a variable of this name is the list.
@@ -19,7 +19,7 @@ impl DatabaseRule {
     }
 
     /// The list that a transaction has presented.
-    pub(super) fn fence_list<'a>(&self, login: &'a Login) -> Option<&'a [u8]> {
+    pub(super) fn fence_list<'a>(&self, login: &'a DatabaseLogin) -> Option<&'a [u8]> {
         let mut lists = login.settings.iter().filter(|(name, _)| self.is_fence_list(name));
         let (_, list) = lists.next()?;
         // One under each name is malformed, like an empty one.
@@ -27,27 +27,27 @@ impl DatabaseRule {
     }
 
     /// Claims each resource of the list, as the first fence would whose resource the client names.
-    pub(super) fn claim_listed(&self, list: &[u8], from: &Sender<'_>, claims: &mut Claims) {
+    pub(super) fn claim_listed(&self, list: &[u8], from: &ClientIdentity<'_>, claims: &mut RequestClaims) {
         let mut fences = self.fences.iter().enumerate();
         let Some((index, fence)) = fences.find(|(_, fence)| fence.takes_any_name()) else {
-            let fault = Fault::Unreadable(Reason::NotAllowed, NAMED_BY_RULE);
-            return claims.object(Objection::new(fault, Some(self)));
+            let fault = ObjectionKind::Unreadable(Reason::NotAllowed, NAMED_BY_RULE);
+            return claims.object(RuleObjection::new(fault, Some(self)));
         };
         let Some(entries) = entries(list) else {
-            let fault = Fault::Unreadable(Reason::MalformedToken, MALFORMED);
-            return claims.object(Objection::new(fault, Some(self)));
+            let fault = ObjectionKind::Unreadable(Reason::MalformedToken, MALFORMED);
+            return claims.object(RuleObjection::new(fault, Some(self)));
         };
         for (mut resource, token) in entries {
             if self.fold_case {
                 fold(&mut resource, 0);
             }
-            let claim = Extracted {
+            let claim = ExtractedClaim {
                 rule: self,
                 fence: index,
                 format: fence.format,
                 max_step: fence.max_step,
-                token: Sent::One(token.as_bytes().into()).read(fence.format),
-                locks: &Locks::NONE,
+                token: RawToken::One(token.as_bytes().into()).read(fence.format),
+                locks: &ClientLocks::NONE,
                 write: true,
                 from,
             };
@@ -62,7 +62,7 @@ impl DatabaseRule {
 impl DatabaseFence {
     /// A pattern or another source would limit the names, and the list must not get past that.
     fn takes_any_name(&self) -> bool {
-        matches!(&self.resource, Naming::Client(source) if source.is_whole_setting())
+        matches!(&self.resource, ResourceNaming::Client(source) if source.is_whole_setting())
             && self.token.is_whole_setting()
     }
 }

@@ -1,11 +1,11 @@
 //! The startup options and connection attributes in which a login names its locks and its holder.
 
-use super::{DatabaseRule, Login, LoginField, LoginSource, Naming};
-use crate::decide::rules::{FieldValue, Guards, Locks};
+use super::{DatabaseLogin, DatabaseRule, LoginField, LoginSource, ResourceNaming};
+use crate::decide::rules::{ClientLocks, LockMappings, RawFieldValue};
 
 /// What a login can say beside its token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Label {
+pub(crate) enum LoginLabel {
     /// The name of the token's lock.
     Lock,
     /// The tokens of several locks.
@@ -14,40 +14,40 @@ pub(crate) enum Label {
     Holder,
 }
 
-impl Label {
+impl LoginLabel {
     /// The label with this name. `hold` sends PostgreSQL the names with `fencing.`, because gates before version
     /// 0.3 refuse a login with an unknown name that begins with `fencegate.`.
-    pub(crate) fn named(name: &[u8]) -> Option<Label> {
+    pub(crate) fn named(name: &[u8]) -> Option<LoginLabel> {
         let word = ["fencegate.", "fencing.", "fencing_"].iter().find_map(|prefix| {
             let (start, word) = name.split_at_checked(prefix.len())?;
             start.eq_ignore_ascii_case(prefix.as_bytes()).then_some(word)
         })?;
-        let mut all = [Label::Lock, Label::Tokens, Label::Holder].into_iter();
+        let mut all = [LoginLabel::Lock, LoginLabel::Tokens, LoginLabel::Holder].into_iter();
         all.find(|label| word.eq_ignore_ascii_case(label.word().as_bytes()))
     }
 
     /// The end of its names.
     pub(crate) fn word(self) -> &'static str {
         match self {
-            Label::Lock => "lock",
-            Label::Tokens => "tokens",
-            Label::Holder => "holder",
+            LoginLabel::Lock => "lock",
+            LoginLabel::Tokens => "tokens",
+            LoginLabel::Holder => "holder",
         }
     }
 
-    /// [`Label::named`], unless the session's rule reads a token or a resource under this name.
-    pub(crate) fn under(rule: Option<&DatabaseRule>, name: &[u8]) -> Option<Label> {
+    /// [`LoginLabel::named`], unless the session's rule reads a token or a resource under this name.
+    pub(crate) fn under_rule(rule: Option<&DatabaseRule>, name: &[u8]) -> Option<LoginLabel> {
         let is_it = |(read, _): (&str, _)| name.eq_ignore_ascii_case(read.as_bytes());
-        Label::named(name).filter(|_| !rule.into_iter().flat_map(DatabaseRule::settings).any(is_it))
+        LoginLabel::named(name).filter(|_| !rule.into_iter().flat_map(DatabaseRule::settings).any(is_it))
     }
 }
 
-impl Login {
+impl DatabaseLogin {
     /// The value of a label, for a session under this rule.
-    pub(crate) fn said(&self, label: Label, rule: Option<&DatabaseRule>) -> FieldValue<'_> {
-        let mut said = FieldValue::Nothing;
+    pub(crate) fn label_value(&self, label: LoginLabel, rule: Option<&DatabaseRule>) -> RawFieldValue<'_> {
+        let mut said = RawFieldValue::Nothing;
         for (name, value) in &self.settings {
-            if Label::under(rule, name) == Some(label) {
+            if LoginLabel::under_rule(rule, name) == Some(label) {
                 said.add(value);
             }
         }
@@ -59,8 +59,8 @@ impl DatabaseRule {
     /// The settings or attributes from which the rule reads tokens and resources.
     pub(crate) fn settings(&self) -> impl Iterator<Item = (&str, &LoginSource)> {
         let all = self.fences.iter().flat_map(|fence| match &fence.resource {
-            Naming::Client(source) => [Some(&fence.token), Some(source)],
-            Naming::Template(_) => [Some(&fence.token), None],
+            ResourceNaming::Client(source) => [Some(&fence.token), Some(source)],
+            ResourceNaming::Template(_) => [Some(&fence.token), None],
         });
         all.flatten().filter_map(|source| match &source.field {
             LoginField::Setting(name) => Some((name.as_str(), source)),
@@ -68,11 +68,11 @@ impl DatabaseRule {
         })
     }
 
-    pub(super) fn locks<'a>(&self, login: &'a Login, guards: &'a Guards) -> Locks<'a> {
-        Locks {
+    pub(super) fn locks<'a>(&self, login: &'a DatabaseLogin, guards: &'a LockMappings) -> ClientLocks<'a> {
+        ClientLocks {
             guards,
-            name: login.said(Label::Lock, Some(self)),
-            list: login.said(Label::Tokens, Some(self)),
+            name: login.label_value(LoginLabel::Lock, Some(self)),
+            list: login.label_value(LoginLabel::Tokens, Some(self)),
         }
     }
 }

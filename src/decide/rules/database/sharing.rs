@@ -1,6 +1,6 @@
 //! Which logins can be holders of the same resource.
 
-use super::{DatabaseFence, DatabaseRule, Naming};
+use super::{DatabaseFence, DatabaseRule, ResourceNaming};
 use crate::decide::rules::fold::folded;
 
 impl DatabaseRule {
@@ -10,13 +10,18 @@ impl DatabaseRule {
 
     /// False if the two rules surely give different names to their resources.
     pub(crate) fn may_share_resource(&self, other: &DatabaseRule) -> bool {
-        let meets = |own: &DatabaseFence| other.fences.iter().any(|it| own.resource.may_meet(&it.resource));
+        let meets = |own: &DatabaseFence| {
+            other
+                .fences
+                .iter()
+                .any(|it| own.resource.may_overlap(&it.resource))
+        };
         self.fences.iter().any(meets)
     }
 }
 
-impl Naming {
-    fn may_meet(&self, other: &Naming) -> bool {
+impl ResourceNaming {
+    fn may_overlap(&self, other: &ResourceNaming) -> bool {
         let ((one, is_open), (other, is_other_open)) = (self.start(), other.start());
         one == other || is_open && other.starts_with(&one) || is_other_open && one.starts_with(&other)
     }
@@ -24,14 +29,14 @@ impl Naming {
     /// How each name begins, without letter case, and whether more may follow.
     fn start(&self) -> (String, bool) {
         match self {
-            Naming::Template(text) => {
+            ResourceNaming::Template(text) => {
                 let end = text.find(['{', '}']);
                 (
                     folded(&text[..end.unwrap_or(text.len())]).collect(),
                     end.is_some(),
                 )
             }
-            Naming::Client(_) => (String::new(), true),
+            ResourceNaming::Client(_) => (String::new(), true),
         }
     }
 }

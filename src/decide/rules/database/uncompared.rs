@@ -1,11 +1,11 @@
 //! Sessions whose token no fence compares.
 
-use super::{DatabaseRule, DatabaseRules, Label, Login, LoginField};
-use crate::decide::rules::miss::{Miss, distance, nearest};
+use super::{DatabaseLogin, DatabaseRule, DatabaseRules, LoginField, LoginLabel};
+use crate::decide::rules::near_miss::{NearMiss, distance, nearest};
 
 impl DatabaseRules {
     /// Whether the login has a token under a usual name, or where any rule would read one.
-    pub(crate) fn carries_token(&self, login: &Login) -> bool {
+    pub(crate) fn carries_token(&self, login: &DatabaseLogin) -> bool {
         let mut tokens = self.samples().flat_map(|rule| rule.tokens(login));
         login.settings.iter().any(|(name, _)| is_usual(name)) || tokens.any(|sent| sent.is_some_token())
     }
@@ -18,10 +18,10 @@ impl DatabaseRules {
     }
 
     /// Says why no fence compares the token of this session.
-    pub(crate) fn miss(&self, login: &Login) -> Miss {
+    pub(crate) fn near_miss(&self, login: &DatabaseLogin) -> NearMiss {
         let subject = format!("database={} user={}", login.database, login.user);
         if let Some(rule) = self.rule_of(login) {
-            return Miss::unread(subject, rule);
+            return NearMiss::unread(subject, rule);
         }
         let measure = |rule: &DatabaseRule, limit| {
             distance(&rule.database, login.database.as_bytes(), limit)
@@ -30,18 +30,18 @@ impl DatabaseRules {
         let Some((rule, distance)) =
             nearest(self.rules.iter().filter(|rule| !rule.fences.is_empty()), measure)
         else {
-            return Miss::without_rule(subject);
+            return NearMiss::without_rule(subject);
         };
         let why = format!(
             "does not match: it is for the database {} and the user {}",
             rule.database, rule.user
         );
-        Miss::near(subject, rule, distance, why)
+        NearMiss::near(subject, rule, distance, why)
     }
 }
 
 fn is_usual(name: &[u8]) -> bool {
     let mut usual = ["fencegate.token", "fencing.token", "fencing_token"].into_iter();
     usual.any(|usual| name.eq_ignore_ascii_case(usual.as_bytes()))
-        || Label::named(name) == Some(Label::Tokens)
+        || LoginLabel::named(name) == Some(LoginLabel::Tokens)
 }

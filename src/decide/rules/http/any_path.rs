@@ -4,13 +4,13 @@
 use std::iter::once;
 use std::sync::Arc;
 
-use super::path::{self, Paths, Segments};
-use super::{Rule, RuleSet};
+use super::path::{self, PathSegments, PathStrictness};
+use super::{HttpRule, HttpRules};
 
-impl RuleSet {
+impl HttpRules {
     /// [`path::read`], but an ambiguous path is an error only if its reading could matter.
     #[inline]
-    pub(super) fn read_path(&self, path: &str, into: &mut Segments) -> Result<(), &'static str> {
+    pub(super) fn read_path(&self, path: &str, into: &mut PathSegments) -> Result<(), &'static str> {
         into.keeps_slashes = self.former.http.keeps_slashes;
         let read = match into.keeps_slashes {
             true => path::read_with_kept_slashes(path, self.paths, into),
@@ -27,12 +27,12 @@ impl RuleSet {
     #[cold]
     fn takes_any_path(&self) -> bool {
         let mut lists = once(self).chain(self.former.iter().map(Arc::as_ref));
-        self.paths == Paths::Lenient
-            && lists.all(|list| list.former.s3.is_none() && list.rules.iter().all(Rule::ignores_path))
+        self.paths == PathStrictness::Lenient
+            && lists.all(|list| list.former.s3.is_none() && list.rules.iter().all(HttpRule::ignores_path))
     }
 }
 
-impl Rule {
+impl HttpRule {
     /// A backend may read a host in `//a/b`. A gate that logs in for its clients refuses some paths, such as admin APIs.
     fn ignores_path(&self) -> bool {
         self.path.is_any()

@@ -2,21 +2,21 @@
 
 use super::condition::ValuePattern;
 use super::query::TextMatch;
-use super::request::Asked;
-use super::select::{InvalidValue, source_name};
+use super::request::RequestView;
+use super::select::{InvalidValueError, source_name};
 use crate::decide::rules::IdType;
-use crate::wire::body::{Selector, Value};
+use crate::wire::body::{BodySelector, BodyValue};
 
 /// Holds if the selector finds at least one value, and all of them fit the pattern.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct BodyCondition {
-    pub(crate) selector: Selector,
+    pub(crate) selector: BodySelector,
     pub(crate) pattern: ValuePattern,
 }
 
 /// How many of the selected values fit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Fitting {
+pub(super) enum BodyMatch {
     All,
     /// Some fit, or some store could take one for a fitting value.
     Partly,
@@ -24,33 +24,39 @@ pub(super) enum Fitting {
 }
 
 impl BodyCondition {
-    pub(super) fn ask(&self, asked: &Asked<'_>, fold_case: bool) -> Result<Fitting, InvalidValue> {
-        let values = asked.select(&self.selector, self.selector.as_str())?;
+    pub(super) fn evaluate(
+        &self,
+        view: &RequestView<'_>,
+        fold_case: bool,
+    ) -> Result<BodyMatch, InvalidValueError> {
+        let values = view.select(&self.selector, self.selector.as_str())?;
         let mut matches = values.iter().map(|value| self.compare(value, fold_case));
         Ok(match matches.next().unwrap_or(TextMatch::Other) {
-            TextMatch::Same if matches.all(|next| next == TextMatch::Same) => Fitting::All,
-            TextMatch::Other if matches.all(|next| next == TextMatch::Other) => Fitting::Nothing,
-            TextMatch::Same | TextMatch::Near | TextMatch::Other => Fitting::Partly,
+            TextMatch::Same if matches.all(|next| next == TextMatch::Same) => BodyMatch::All,
+            TextMatch::Other if matches.all(|next| next == TextMatch::Other) => BodyMatch::Nothing,
+            TextMatch::Same | TextMatch::Near | TextMatch::Other => BodyMatch::Partly,
         })
     }
 
-    fn compare(&self, value: &Value<'_>, fold_case: bool) -> TextMatch {
+    fn compare(&self, value: &BodyValue<'_>, fold_case: bool) -> TextMatch {
         let compare = |text: &str| self.pattern.compare(text, fold_case);
         let fits = |name: Option<&str>| name == Some(self.pattern.as_str());
         match value {
-            Value::Absent => TextMatch::Other,
-            _ if self.pattern.takes_all() => TextMatch::Same,
-            Value::Number(number) if fits(IdType::Int.name_of_number(number).as_deref()) => TextMatch::Same,
-            Value::Number(text) | Value::Text(text) => match compare(text) {
+            BodyValue::Absent => TextMatch::Other,
+            _ if self.pattern.matches_all() => TextMatch::Same,
+            BodyValue::Number(number) if fits(IdType::Int.name_of_number(number).as_deref()) => {
+                TextMatch::Same
+            }
+            BodyValue::Number(text) | BodyValue::Text(text) => match compare(text) {
                 // A store may trim the text, or read it as a number.
                 TextMatch::Other if compare(text.trim()) != TextMatch::Other => TextMatch::Near,
                 TextMatch::Other if fits(IdType::Int.name_of_text(text).as_deref()) => TextMatch::Near,
                 other => other,
             },
-            Value::Bool(value) => compare(if *value { "true" } else { "false" }),
-            Value::Null => compare("null"),
+            BodyValue::Bool(value) => compare(if *value { "true" } else { "false" }),
+            BodyValue::Null => compare("null"),
             // JavaScript takes a list with one text for that text.
-            Value::Nested => TextMatch::Near,
+            BodyValue::Nested => TextMatch::Near,
         }
     }
 
@@ -61,7 +67,7 @@ impl BodyCondition {
 
     /// As messages name it: `json $.method with "order.*"`.
     pub(super) fn description(&self) -> String {
-        match self.pattern.takes_all() {
+        match self.pattern.matches_all() {
             true => source_name(&self.selector),
             false => format!("{} with {:?}", source_name(&self.selector), self.pattern.as_str()),
         }

@@ -2,13 +2,13 @@
 
 use std::borrow::Cow;
 
-use super::content::Content;
+use super::content::RequestContent;
 use super::field_value::{check_value, header_value};
-use super::request::Asked;
-use super::select::{InvalidValue, shown, source_name};
+use super::request::RequestView;
+use super::select::{InvalidValueError, shown, source_name};
 use crate::base::field::same_variable;
 use crate::decide::rules::IdType;
-use crate::wire::body::{Format, Selector, Value};
+use crate::wire::body::{BodyFormat, BodySelector, BodyValue};
 
 /// One entry of `captures`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -22,20 +22,25 @@ pub struct NamedCapture {
 /// A place in a request that can have ids.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum IdSource {
-    Body(Selector),
+    Body(BodySelector),
     /// The selector is that of a form's field.
-    Query(Selector),
+    Query(BodySelector),
     Header(Box<str>),
 }
 
 impl NamedCapture {
     /// The names of all ids that the request has, in the order of the sources.
-    pub(super) fn ids<'a>(&self, asked: &Asked<'a>) -> Result<Vec<Cow<'a, str>>, InvalidValue> {
+    pub(super) fn ids<'a>(&self, view: &RequestView<'a>) -> Result<Vec<Cow<'a, str>>, InvalidValueError> {
         let mut ids = Vec::new();
         for source in &self.sources {
-            for value in source.values(asked, &self.name)? {
-                let invalid =
-                    |flaw| InvalidValue(format!("{{{}}} from {} {flaw}", self.name, source.description()));
+            for value in source.values(view, &self.name)? {
+                let invalid = |problem| {
+                    InvalidValueError(format!(
+                        "{{{}}} from {} {problem}",
+                        self.name,
+                        source.description()
+                    ))
+                };
                 ids.push(self.name_of(value).map_err(invalid)?);
             }
         }
@@ -43,8 +48,8 @@ impl NamedCapture {
     }
 
     /// The ids of one source, without the values that [`NamedCapture::ids`] refuses.
-    pub(super) fn valid_ids<'a>(&self, source: &IdSource, asked: &Asked<'a>) -> Vec<Cow<'a, str>> {
-        let values = source.values(asked, &self.name).unwrap_or_default();
+    pub(super) fn valid_ids<'a>(&self, source: &IdSource, view: &RequestView<'a>) -> Vec<Cow<'a, str>> {
+        let values = source.values(view, &self.name).unwrap_or_default();
         values
             .into_iter()
             .filter_map(|value| self.name_of(value).ok())
@@ -52,14 +57,16 @@ impl NamedCapture {
     }
 
     /// The error says what is wrong with the value.
-    fn name_of<'a>(&self, value: Value<'a>) -> Result<Cow<'a, str>, String> {
-        let is_number = matches!(value, Value::Number(_));
+    fn name_of<'a>(&self, value: BodyValue<'a>) -> Result<Cow<'a, str>, String> {
+        let is_number = matches!(value, BodyValue::Number(_));
         let text = match value {
-            Value::Text(text) | Value::Number(text) => text,
-            Value::Bool(value) => return Err(format!("is {value}, which is no id")),
-            Value::Null => return Err("is null, which is no id".into()),
-            Value::Nested => return Err("has values inside it; the rule must select a single value".into()),
-            Value::Absent => return Err("is missing in one of the elements".into()),
+            BodyValue::Text(text) | BodyValue::Number(text) => text,
+            BodyValue::Bool(value) => return Err(format!("is {value}, which is no id")),
+            BodyValue::Null => return Err("is null, which is no id".into()),
+            BodyValue::Nested => {
+                return Err("has values inside it; the rule must select a single value".into());
+            }
+            BodyValue::Absent => return Err("is missing in one of the elements".into()),
         };
         if text.len() > ID_BYTES_MAX {
             return Err(format!("has more than {ID_BYTES_MAX} bytes"));
@@ -86,16 +93,16 @@ impl NamedCapture {
     }
 
     /// Why a write without any value is refused.
-    pub(super) fn lack(&self, asked: &Asked<'_>) -> InvalidValue {
+    pub(super) fn missing_value_error(&self, view: &RequestView<'_>) -> InvalidValueError {
         let sources: Vec<_> = self.sources.iter().map(IdSource::description).collect();
         let (name, sources) = (&self.name, sources.join(" or "));
-        let hint = match asked.content {
-            Content::InQuery if self.formats().next().is_some() => {
+        let hint = match view.content {
+            RequestContent::InQuery if self.formats().next().is_some() => {
                 format!("; without a body, name it in the URL, as ?{name}=7")
             }
             _ => String::new(),
         };
-        InvalidValue(format!(
+        InvalidValueError(format!(
             "the rule takes {{{name}}} from {sources}, and the request has no value there{hint}"
         ))
     }
@@ -109,7 +116,7 @@ impl NamedCapture {
     }
 
     /// The formats in which it reads a body.
-    pub(crate) fn formats(&self) -> impl Iterator<Item = Format> {
+    pub(crate) fn formats(&self) -> impl Iterator<Item = BodyFormat> {
         self.sources.iter().filter_map(|source| match source {
             IdSource::Body(selector) => Some(selector.format()),
             IdSource::Query(_) | IdSource::Header(_) => None,
@@ -126,25 +133,29 @@ impl NamedCapture {
 }
 
 impl IdSource {
-    fn values<'a>(&self, asked: &Asked<'a>, capture: &str) -> Result<Vec<Value<'a>>, InvalidValue> {
+    fn values<'a>(
+        &self,
+        view: &RequestView<'a>,
+        capture: &str,
+    ) -> Result<Vec<BodyValue<'a>>, InvalidValueError> {
         match self {
-            IdSource::Body(selector) => asked.select(selector, capture),
+            IdSource::Body(selector) => view.select(selector, capture),
             IdSource::Query(selector) => {
-                let mut values = asked.select_in_query(selector, true)?;
+                let mut values = view.select_in_query(selector, true)?;
                 // Stores differ on whether a + is a space.
-                if asked.query.is_some_and(|query| query.contains('+')) {
-                    values.extend(asked.select_in_query(selector, false)?);
+                if view.query.is_some_and(|query| query.contains('+')) {
+                    values.extend(view.select_in_query(selector, false)?);
                 }
                 Ok(values)
             }
             IdSource::Header(name) => {
-                let fields = asked.request.fields;
+                let fields = view.request.fields;
                 if !fields.iter().any(|field| same_variable(field.name, name)) {
                     return Ok(Vec::new());
                 }
                 match header_value(fields, name) {
-                    Ok(text) => Ok(vec![Value::Text(text.into())]),
-                    Err((_, detail)) => Err(InvalidValue(format!("{name}: {detail}"))),
+                    Ok(text) => Ok(vec![BodyValue::Text(text.into())]),
+                    Err((_, detail)) => Err(InvalidValueError(format!("{name}: {detail}"))),
                 }
             }
         }

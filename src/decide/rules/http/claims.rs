@@ -1,48 +1,50 @@
 //! What the parts of the HTTP rules tell the verdict: the claim of one fence, and objections.
 
-use super::ids::{Combination, Ids};
-use super::path::Segments;
-use super::request::{Asked, Request};
+use super::ids::{CapturedIds, IdCombination};
+use super::path::PathSegments;
+use super::request::{HttpRuleInput, RequestView};
 use super::special_fields::TOKENS;
-use super::{Carrier, Rule, TokenSource};
+use super::{HttpRule, HttpTokenCarrier, TokenSource};
 use crate::base::Reason;
 use crate::base::field::same_variable;
-use crate::decide::rules::verdict::{Claims, Extracted, Fault, Objection};
+use crate::decide::rules::verdict::{ExtractedClaim, ObjectionKind, RequestClaims, RuleObjection};
 
-impl Rule {
+impl HttpRule {
     /// Claims the resources that a fence names for this path. `unnamed` replaces the text of the objection if
     /// the path gives no name.
     #[inline]
     pub(super) fn claim(
         &self,
         index: usize,
-        (asked, path): (&Asked<'_>, &Segments),
+        (view, path): (&RequestView<'_>, &PathSegments),
         unnamed: Option<&'static str>,
-        claims: &mut Claims,
+        claims: &mut RequestClaims,
     ) {
         let fence = &self.fences[index];
-        let claim = Extracted {
+        let claim = ExtractedClaim {
             rule: self,
             fence: index,
             format: fence.format,
             max_step: fence.max_step,
-            token: asked.locks.usual(&fence.token.look(&asked.request), fence.format),
-            locks: &asked.locks,
-            write: asked.write,
-            from: &asked.request.from,
+            token: view
+                .locks
+                .default_token(&fence.token.find_token(&view.request), fence.format),
+            locks: &view.locks,
+            write: view.write,
+            from: &view.request.from,
         };
         let captures = fence.resource.captures();
         if captures.is_empty() {
-            return self.claim_name(&claim, (asked, path, Combination::EMPTY), unnamed, claims);
+            return self.claim_name(&claim, (view, path, IdCombination::EMPTY), unnamed, claims);
         }
         if claim.is_plain_read() {
             return;
         }
-        match Ids::of(captures, asked) {
+        match CapturedIds::of(captures, view) {
             Ok(ids) => ids
                 .combinations()
-                .for_each(|ids| self.claim_name(&claim, (asked, path, ids), unnamed, claims)),
-            Err(invalid) => claims.object_in_words(*self.unreadable(invalid)),
+                .for_each(|ids| self.claim_name(&claim, (view, path, ids), unnamed, claims)),
+            Err(invalid) => claims.object_with_detail(*self.unreadable(invalid)),
         }
     }
 
@@ -50,31 +52,32 @@ impl Rule {
     #[inline(always)] // a call costs the usual request more than the work
     fn claim_name(
         &self,
-        claim: &Extracted<'_>,
-        (asked, path, ids): (&Asked<'_>, &Segments, Combination<'_>),
+        claim: &ExtractedClaim<'_>,
+        (view, path, ids): (&RequestView<'_>, &PathSegments, IdCombination<'_>),
         unnamed: Option<&'static str>,
-        claims: &mut Claims,
+        claims: &mut RequestClaims,
     ) {
         let template = &self.fences[claim.fence].resource;
-        for plus in template.plus_readings(asked) {
+        for plus in template.plus_readings(view) {
             claims.claim(claim, |name| {
-                let filled = template.fill(asked, (path, ids, *plus), self.fold_case, name);
-                filled.map_err(|(reason, detail)| Fault::Unreadable(reason, unnamed.unwrap_or(detail)))
+                let filled = template.fill(view, (path, ids, *plus), self.fold_case, name);
+                filled
+                    .map_err(|(reason, detail)| ObjectionKind::Unreadable(reason, unnamed.unwrap_or(detail)))
             });
         }
     }
 
     /// Objects to a write that would pass without a token, although its client has meant to send one. The
     /// client expects to be fenced by that token.
-    pub(super) fn refuse_unread_token(&self, request: &Request<'_>, claims: &mut Claims) {
+    pub(super) fn refuse_unread_token(&self, request: &HttpRuleInput<'_>, claims: &mut RequestClaims) {
         if claims.all().any(|claim| claim.token.is_some()) || claims.objection().is_some() {
             return;
         }
         let is_misspelt = |name: &str, source: &TokenSource| match &source.carrier {
-            Carrier::Header(known) => {
+            HttpTokenCarrier::Header(known) => {
                 !source.reads_header(name) && known.iter().any(|known| same_variable(name, known))
             }
-            Carrier::Query(_) | Carrier::Cookie(_) => false,
+            HttpTokenCarrier::Query(_) | HttpTokenCarrier::Cookie(_) => false,
         };
         let is_meant_as_token = |name: &str| {
             same_variable(name, "fencing-token")
@@ -88,8 +91,11 @@ impl Rule {
 }
 
 /// The objection of this rule, or of the listener, to a request that it can't read.
-pub(super) fn deny(reason: Reason, detail: &'static str, rule: Option<&Rule>) -> Objection {
-    Objection::new(Fault::Unreadable(reason, detail), rule.map(|rule| &rule.terms))
+pub(super) fn deny(reason: Reason, detail: &'static str, rule: Option<&HttpRule>) -> RuleObjection {
+    RuleObjection::new(
+        ObjectionKind::Unreadable(reason, detail),
+        rule.map(|rule| &rule.terms),
+    )
 }
 
 const UNREAD: &str = "the request has a token in a header field that its rule doesn't read; send the token where the \

@@ -3,16 +3,16 @@
 //! A condition excludes a request only if it does not hold for any backend. If it could hold for some
 //! backends, the request is refused. Otherwise a client could bypass a rule by an odd spelling.
 
-use super::host::{self, Host};
-use super::query::{self, Field, Plus, TextMatch};
-use super::request::{Asked, Tried};
+use super::host::{self, HostPort};
+use super::query::{self, PlusMeaning, QueryField, TextMatch};
+use super::request::{HeadMatch, RequestView};
 use crate::base::field::same_variable;
 use crate::decide::rules::fold::folded;
 use crate::decide::rules::glob::fits;
 
 /// The conditions of a rule. All must hold. An empty list holds for every request.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Conditions {
+pub struct RequestConditions {
     /// The request must be for one of these hosts.
     pub hosts: Box<[HostPattern]>,
     /// The request must have all of these header fields.
@@ -33,33 +33,40 @@ pub struct HostPattern {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ValuePattern(Box<str>);
 
-impl Conditions {
+impl RequestConditions {
     /// Compares a request with all conditions.
-    pub(super) fn ask(&self, asked: &Asked<'_>, fold_case: bool) -> Tried {
+    pub(super) fn evaluate(&self, view: &RequestView<'_>, fold_case: bool) -> HeadMatch {
         let headers = self.headers.iter().enumerate();
         let query = self.query.iter().enumerate();
-        let answers = std::iter::once_with(|| self.host(asked))
-            .chain(headers.map(|(index, (name, value))| header(asked, name, value, fold_case, index)))
-            .chain(query.map(|(index, (name, value))| query_field(asked, name, value, fold_case, index)));
-        let mut fit = Tried::Matches;
-        for answer in answers {
-            if answer.is_ruled_out() {
-                return answer;
+        let results = std::iter::once_with(|| self.host(view))
+            .chain(headers.map(|(index, (name, value))| header(view, name, value, fold_case, index)))
+            .chain(query.map(|(index, (name, value))| query_field(view, name, value, fold_case, index)));
+        let mut fit = HeadMatch::Matches;
+        for result in results {
+            if result.is_ruled_out() {
+                return result;
             }
-            if fit == Tried::Matches {
-                fit = answer;
+            if fit == HeadMatch::Matches {
+                fit = result;
             }
         }
         fit
     }
 
     /// The name of the first field whose comparison has this result.
-    pub(super) fn field_that_gives(&self, tried: Tried, asked: &Asked<'_>, fold_case: bool) -> Option<&str> {
+    pub(super) fn field_with_result(
+        &self,
+        head_match: HeadMatch,
+        view: &RequestView<'_>,
+        fold_case: bool,
+    ) -> Option<&str> {
         let mut headers = self.headers.iter();
         let mut query = self.query.iter();
         let found = headers
-            .find(|(name, value)| header(asked, name, value, fold_case, 0) == tried)
-            .or_else(|| query.find(|(name, value)| query_field(asked, name, value, fold_case, 0) == tried));
+            .find(|(name, value)| header(view, name, value, fold_case, 0) == head_match)
+            .or_else(|| {
+                query.find(|(name, value)| query_field(view, name, value, fold_case, 0) == head_match)
+            });
         found.map(|(name, _)| &**name)
     }
 
@@ -73,7 +80,7 @@ impl Conditions {
     /// Whether some condition depends on the letter case of a value.
     pub(super) fn compare_values(&self) -> bool {
         let mut fields = self.headers.iter().chain(&self.query);
-        fields.any(|(_, value)| !value.takes_all())
+        fields.any(|(_, value)| !value.matches_all())
     }
 
     /// Whether every request for one of the `later` hosts is for one of these. An empty list has all hosts.
@@ -83,7 +90,7 @@ impl Conditions {
     }
 
     /// Whether every request with the fields of `later` also has these fields, or is refused.
-    pub(super) fn cover_fields(&self, later: &Conditions) -> bool {
+    pub(super) fn cover_fields(&self, later: &RequestConditions) -> bool {
         let all = |mine: &[(Box<str>, ValuePattern)],
                    theirs: &[(Box<str>, ValuePattern)],
                    same: fn(&str, &str) -> bool| {
@@ -94,76 +101,89 @@ impl Conditions {
             && all(&self.query, &later.query, |a, b| a == b)
     }
 
-    fn host(&self, asked: &Asked<'_>) -> Tried {
+    fn host(&self, view: &RequestView<'_>) -> HeadMatch {
         if self.hosts.is_empty() {
-            return Tried::Matches;
+            return HeadMatch::Matches;
         }
-        let takes = |host: &Host<'_>| self.hosts.iter().any(|pattern| pattern.takes(host));
-        let Some(host) = Host::read(asked.request.host) else {
-            return Tried::Unclear(
+        let takes = |host: &HostPort<'_>| self.hosts.iter().any(|pattern| pattern.matches(host));
+        let Some(host) = HostPort::read(view.request.host) else {
+            return HeadMatch::Unclear(
                 "the rule asks for a host, and the Host field is missing or can't be read",
             );
         };
         let verdict = takes(&host);
-        if host::others(asked.request.fields).any(|other| other.is_none_or(|other| takes(&other) != verdict))
-        {
-            return Tried::Unclear("a field names another host than Host does, and the rule asks for a host");
+        if host::others(view.request.fields).any(|other| other.is_none_or(|other| takes(&other) != verdict)) {
+            return HeadMatch::Unclear(
+                "a field names another host than Host does, and the rule asks for a host",
+            );
         }
-        if verdict { Tried::Matches } else { Tried::OtherHost }
+        if verdict {
+            HeadMatch::Matches
+        } else {
+            HeadMatch::OtherHost
+        }
     }
 }
 
-fn header(asked: &Asked<'_>, name: &str, value: &ValuePattern, fold_case: bool, index: usize) -> Tried {
-    let mut found = asked
-        .request
-        .fields
-        .iter()
-        .filter(|f| same_variable(f.name, name));
+fn header(
+    view: &RequestView<'_>,
+    name: &str,
+    value: &ValuePattern,
+    fold_case: bool,
+    index: usize,
+) -> HeadMatch {
+    let mut found = view.request.fields.iter().filter(|f| same_variable(f.name, name));
     let Some(first) = found.next() else {
-        return Tried::OtherHeader(index);
+        return HeadMatch::OtherHeader(index);
     };
     if found.next().is_some() {
-        return Tried::Unclear("a header field that the rule asks for was sent twice");
+        return HeadMatch::Unclear("a header field that the rule asks for was sent twice");
     }
     if !first.name.eq_ignore_ascii_case(name) {
-        return Tried::Unclear(
+        return HeadMatch::Unclear(
             "a header field has a name that some stores confuse with a field that the rule asks for",
         );
     }
     let text = String::from_utf8_lossy(first.value);
     match value.compare_in_header(text.trim_matches([' ', '\t']), fold_case) {
-        TextMatch::Same => Tried::Matches,
-        TextMatch::Near => Tried::Unclear(
+        TextMatch::Same => HeadMatch::Matches,
+        TextMatch::Near => HeadMatch::Unclear(
             "a header field's value differs from the one that the rule asks for only in letter case, or in the text around it",
         ),
-        TextMatch::Other => Tried::OtherHeader(index),
+        TextMatch::Other => HeadMatch::OtherHeader(index),
     }
 }
 
-fn query_field(asked: &Asked<'_>, name: &str, value: &ValuePattern, fold_case: bool, index: usize) -> Tried {
-    let text = match query::find(asked.query.unwrap_or(""), name) {
-        Field::Absent => return Tried::OtherQuery(index),
-        Field::Unclear => {
-            return Tried::Unclear(
+fn query_field(
+    view: &RequestView<'_>,
+    name: &str,
+    value: &ValuePattern,
+    fold_case: bool,
+    index: usize,
+) -> HeadMatch {
+    let text = match query::find(view.query.unwrap_or(""), name) {
+        QueryField::Absent => return HeadMatch::OtherQuery(index),
+        QueryField::Unclear => {
+            return HeadMatch::Unclear(
                 "a query field that the rule asks for was sent twice, or the query can be read in two ways",
             );
         }
-        Field::Once(text) => text,
+        QueryField::Once(text) => text,
     };
-    if value.takes_all() {
-        return Tried::Matches;
+    if value.matches_all() {
+        return HeadMatch::Matches;
     }
     // Some backends read a + as a space, others as a +.
     let (Some(space), Some(plus)) = (
-        query::decode(text, Plus::Space),
-        query::decode(text, Plus::Itself),
+        query::decode(text, PlusMeaning::Space),
+        query::decode(text, PlusMeaning::Itself),
     ) else {
-        return Tried::Unclear("a query field that the rule asks for has a bad encoding");
+        return HeadMatch::Unclear("a query field that the rule asks for has a bad encoding");
     };
     match (value.compare(&space, fold_case), value.compare(&plus, fold_case)) {
-        (TextMatch::Same, TextMatch::Same) => Tried::Matches,
-        (TextMatch::Other, TextMatch::Other) => Tried::OtherQuery(index),
-        _ => Tried::Unclear(
+        (TextMatch::Same, TextMatch::Same) => HeadMatch::Matches,
+        (TextMatch::Other, TextMatch::Other) => HeadMatch::OtherQuery(index),
+        _ => HeadMatch::Unclear(
             "a query field's value differs from the one that the rule asks for only in letter case or spaces",
         ),
     }
@@ -179,7 +199,7 @@ impl HostPattern {
             Some(name) => (name, true),
             None => (text, false),
         };
-        let host = Host::read(name);
+        let host = HostPort::read(name);
         if host.is_none() || (below && name.starts_with('[')) {
             return Err(no_host(text));
         }
@@ -196,11 +216,11 @@ impl HostPattern {
         &self.text
     }
 
-    fn host(&self) -> Host<'_> {
-        Host::read(&self.name).expect("parse has read it already")
+    fn host(&self) -> HostPort<'_> {
+        HostPort::read(&self.name).expect("parse has read it already")
     }
 
-    fn takes(&self, host: &Host<'_>) -> bool {
+    fn matches(&self, host: &HostPort<'_>) -> bool {
         let mine = self.host();
         let name = match self.below {
             true => host.is_below(&mine),
@@ -247,14 +267,14 @@ impl ValuePattern {
         &self.0
     }
 
-    pub(super) fn takes_all(&self) -> bool {
+    pub(super) fn matches_all(&self) -> bool {
         self.0.bytes().all(|b| b == b'*')
     }
 
     /// Whether every value that fits `later` also fits this pattern.
     pub(super) fn covers(&self, later: &ValuePattern) -> bool {
         // Only a star of this pattern can take a star of the later one.
-        self.takes_all() || (!later.takes_all() && fits(&self.0, &later.0))
+        self.matches_all() || (!later.matches_all() && fits(&self.0, &later.0))
     }
 
     /// The pattern for a header field's value without its quotes.
@@ -275,7 +295,7 @@ impl ValuePattern {
     }
 
     pub(super) fn compare(&self, value: &str, fold_case: bool) -> TextMatch {
-        match self.takes_all() {
+        match self.matches_all() {
             true => TextMatch::Same,
             false => compare(&self.0, value, fold_case),
         }
@@ -309,21 +329,21 @@ fn unquoted(text: &str) -> &str {
 
 /// The error for a text that is not a pattern of hosts.
 fn no_host(text: &str) -> String {
-    let place = text.split_once("://").map_or(text, |(_, place)| place);
+    let authority = text.split_once("://").map_or(text, |(_, authority)| authority);
     // A URL can have a password before its host.
-    let (shown, place) = match place.rsplit_once('@') {
-        Some((_, place)) => ("a text with an @".into(), place),
-        None => (format!("{text:?}"), place),
+    let (shown, authority) = match authority.rsplit_once('@') {
+        Some((_, authority)) => ("a text with an @".into(), authority),
+        None => (format!("{text:?}"), authority),
     };
-    let host = place.split('/').next().unwrap_or_default().trim();
-    let cure = match host.split_once("}.") {
+    let host = authority.split('/').next().unwrap_or_default().trim();
+    let hint = match host.split_once("}.") {
         Some((_, domain)) => format!("write \"*.{domain}\", and {{host}} in the resource for the whole name"),
-        None if Host::read(host.trim_start_matches("*.")).is_some() && host != text => {
+        None if HostPort::read(host.trim_start_matches("*.")).is_some() && host != text => {
             format!("write {host:?}, without a scheme or a path")
         }
         None => "write store.test, or *.store.test for all of its subdomains, and add a port only if the rule is for this port".into(),
     };
-    format!("{shown} is not a host; {cure}")
+    format!("{shown} is not a host; {hint}")
 }
 
 fn fold(text: &str) -> String {
@@ -333,7 +353,7 @@ fn fold(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::{HostPattern, TextMatch, ValuePattern};
-    use crate::decide::rules::http::host::Host;
+    use crate::decide::rules::http::host::HostPort;
 
     #[test]
     fn a_value_is_near_the_pattern_if_some_backend_could_take_it() {
@@ -372,7 +392,7 @@ mod tests {
         ] {
             let pattern = HostPattern::parse(pattern).unwrap();
             assert_eq!(
-                pattern.takes(&Host::read(host).unwrap()),
+                pattern.matches(&HostPort::read(host).unwrap()),
                 wanted,
                 "{} {host}",
                 pattern.as_str()

@@ -1,12 +1,12 @@
 //! The body of a request, as far as the rules can see it.
 
-use crate::wire::body::Body;
+use crate::wire::body::LazyBody;
 
 /// What the gate has of a request's body.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Content<'a> {
+pub(crate) enum RequestContent<'a> {
     /// All of it. It may be empty.
-    Whole(&'a Body<'a>),
+    Whole(&'a LazyBody<'a>),
     /// The keys in a `DeleteObjects` of S3, which has a stricter reader.
     Keys(&'a [String]),
     /// The gate has not read it. If a rule needs it, the request has to be judged again.
@@ -17,10 +17,10 @@ pub(crate) enum Content<'a> {
     InQuery,
 }
 
-impl<'a> Content<'a> {
+impl<'a> RequestContent<'a> {
     pub(crate) fn keys(self) -> Option<&'a [String]> {
         match self {
-            Content::Keys(keys) => Some(keys),
+            RequestContent::Keys(keys) => Some(keys),
             _ => None,
         }
     }

@@ -7,17 +7,17 @@
 use std::collections::BTreeSet;
 
 use super::claims::deny;
-use super::host::Host;
-use super::ids::Ids;
+use super::host::HostPort;
+use super::ids::CapturedIds;
 use super::path_from::{PathFrom, read_query};
-use super::request::{Asked, Request, split_target};
-use super::{Rule, RuleSet};
+use super::request::{HttpRuleInput, RequestView, split_target};
+use super::{HttpRule, HttpRules};
 use crate::base::Reason;
 use crate::base::field::same_variable;
-use crate::decide::rules::verdict::{Fault, Objection};
-use crate::decide::rules::{Policy, Scratch};
+use crate::decide::rules::verdict::{ObjectionKind, RuleObjection};
+use crate::decide::rules::{RuleScratch, UnmatchedPolicy};
 
-impl RuleSet {
+impl HttpRules {
     /// The fields beside `Destination` in which some rule reads a second path. The store reads them also in
     /// writes that fall under another rule, or under none.
     #[inline]
@@ -41,16 +41,16 @@ impl RuleSet {
     /// scratch must have the claims for the write's own path already.
     pub(super) fn check_second_paths(
         &self,
-        asked: &Asked<'_>,
-        found: Option<&Rule>,
+        view: &RequestView<'_>,
+        found: Option<&HttpRule>,
         is_destination: bool,
-        scratch: &mut Scratch,
+        scratch: &mut RuleScratch,
     ) {
         let fences = found.iter().flat_map(|rule| &rule.fences).enumerate();
         let fields = fences.filter_map(|(index, fence)| Some((index, fence.path_from.as_deref()?)));
         if let Some(rule) = found {
             for (index, field) in fields.clone() {
-                if let Err(objection) = self.claim_second_path(asked, rule, index, field, scratch) {
+                if let Err(objection) = self.claim_second_path(view, rule, index, field, scratch) {
                     scratch.claims.object(objection);
                 }
             }
@@ -72,7 +72,7 @@ impl RuleSet {
             .chain(others)
             .chain(is_destination.then_some("destination"))
         {
-            if let Err(objection) = self.check_second_path(asked, found, field, scratch) {
+            if let Err(objection) = self.check_second_path(view, found, field, scratch) {
                 scratch.claims.object(objection);
             }
         }
@@ -81,13 +81,13 @@ impl RuleSet {
     /// Claims the resource that a fence names by the path in a field.
     fn claim_second_path(
         &self,
-        asked: &Asked<'_>,
-        rule: &Rule,
+        view: &RequestView<'_>,
+        rule: &HttpRule,
         index: usize,
         field: &str,
-        scratch: &mut Scratch,
-    ) -> Result<(), Objection> {
-        let Some(place) = self.read_second_path(asked, field, scratch)? else {
+        scratch: &mut RuleScratch,
+    ) -> Result<(), RuleObjection> {
+        let Some(second) = self.read_second_path(view, field, scratch)? else {
             let detail = match PathFrom::of(field) {
                 PathFrom::Header(_) => {
                     "the rule takes a second path from a header field, and that field is missing"
@@ -98,14 +98,14 @@ impl RuleSet {
             };
             return Err(deny(Reason::BadRequest, detail, Some(rule)));
         };
-        match self.rule_of(&place, scratch)? {
+        match self.rule_of(&second, scratch)? {
             Some(other) if std::ptr::eq(rule, other) => {}
             Some(_) => return Err(deny(Reason::UnmatchedWrite, other_rule(field), None)),
             None => return Err(deny(Reason::UnmatchedWrite, no_rule(field), None)),
         }
         rule.claim(
             index,
-            (&place, &scratch.destination),
+            (&second, &scratch.destination),
             Some(UNNAMED),
             &mut scratch.claims,
         );
@@ -115,18 +115,18 @@ impl RuleSet {
     /// Checks that the path in a field belongs to a claimed resource, or has no fence.
     fn check_second_path(
         &self,
-        asked: &Asked<'_>,
-        found: Option<&Rule>,
+        view: &RequestView<'_>,
+        found: Option<&HttpRule>,
         field: &str,
-        scratch: &mut Scratch,
-    ) -> Result<(), Objection> {
-        let Some(place) = self.read_second_path(asked, field, scratch)? else {
+        scratch: &mut RuleScratch,
+    ) -> Result<(), RuleObjection> {
+        let Some(second) = self.read_second_path(view, field, scratch)? else {
             return Ok(());
         };
-        match (found, self.rule_of(&place, scratch)?) {
-            (_, None) if self.unmatched.writes == Policy::Pass => Ok(()),
+        match (found, self.rule_of(&second, scratch)?) {
+            (_, None) if self.unmatched.writes == UnmatchedPolicy::Pass => Ok(()),
             (_, None) => Err(deny(Reason::UnmatchedWrite, no_rule(field), None)),
-            (Some(rule), Some(other)) if std::ptr::eq(rule, other) => rule.has_claimed(&place, scratch),
+            (Some(rule), Some(other)) if std::ptr::eq(rule, other) => rule.has_claimed(&second, scratch),
             (_, Some(_)) => Err(deny(Reason::UnmatchedWrite, other_rule(field), None)),
         }
     }
@@ -135,17 +135,17 @@ impl RuleSet {
     /// path. `None` if the request doesn't have the field.
     pub(super) fn read_second_path<'a>(
         &self,
-        asked: &Asked<'a>,
+        view: &RequestView<'a>,
         field: &str,
-        scratch: &mut Scratch,
-    ) -> Result<Option<Asked<'a>>, Objection> {
+        scratch: &mut RuleScratch,
+    ) -> Result<Option<RequestView<'a>>, RuleObjection> {
         let ambiguous = |detail| deny(Reason::AmbiguousPath, detail, None);
         if let PathFrom::Query { prefix, name } = PathFrom::of(field) {
-            let query = asked.query.unwrap_or_default();
+            let query = view.query.unwrap_or_default();
             let is_there = read_query(query, (prefix, name), self.paths, &mut scratch.destination);
-            return Ok(is_there.map_err(ambiguous)?.then_some(*asked));
+            return Ok(is_there.map_err(ambiguous)?.then_some(*view));
         }
-        let Some(target) = read(&asked.request, field).map_err(ambiguous)? else {
+        let Some(target) = read(&view.request, field).map_err(ambiguous)? else {
             return Ok(None);
         };
         let (path, query) = split_target(target);
@@ -154,29 +154,33 @@ impl RuleSet {
         if names_host || self.read_path(path, &mut scratch.destination).is_err() {
             return Err(ambiguous("the Destination's path can be read in two ways"));
         }
-        Ok(Some(Asked { query, ..*asked }))
+        Ok(Some(RequestView { query, ..*view }))
     }
 
-    fn rule_of(&self, place: &Asked<'_>, scratch: &Scratch) -> Result<Option<&Rule>, Objection> {
+    fn rule_of(
+        &self,
+        second: &RequestView<'_>,
+        scratch: &RuleScratch,
+    ) -> Result<Option<&HttpRule>, RuleObjection> {
         let detail = "stores could differ on whether a rule matches the Destination";
-        let found = self.find(place, &scratch.destination);
-        found.map_err(|worded| match worded.objection.fault {
-            Fault::NeedsBody => worded.objection,
+        let found = self.find(second, &scratch.destination);
+        found.map_err(|detailed| match detailed.objection.kind {
+            ObjectionKind::NeedsBody => detailed.objection,
             _ => deny(Reason::AmbiguousPath, detail, None),
         })
     }
 }
 
-impl Rule {
+impl HttpRule {
     /// Checks that the resources which the rule names for this path are claimed already.
-    fn has_claimed(&self, place: &Asked<'_>, scratch: &Scratch) -> Result<(), Objection> {
+    fn has_claimed(&self, second: &RequestView<'_>, scratch: &RuleScratch) -> Result<(), RuleObjection> {
         let own = self.fences.iter().filter(|fence| fence.path_from.is_none());
         let claimed: BTreeSet<&str> = scratch.claims().map(|claim| claim.resource).collect();
         for fence in own {
             let template = &fence.resource;
-            let ids = Ids::of(template.captures(), place)
+            let ids = CapturedIds::of(template.captures(), second)
                 .map_err(|_| deny(Reason::BadRequest, UNNAMED, Some(self)))?;
-            let names = template.names(&ids, place, &scratch.destination, self.fold_case);
+            let names = template.names(&ids, second, &scratch.destination, self.fold_case);
             let names = names.map_err(|(reason, _)| deny(reason, UNNAMED, Some(self)))?;
             if !names.iter().all(|name| claimed.contains(&**name)) {
                 let detail = "the Destination names a resource that the request has no token for";
@@ -188,7 +192,7 @@ impl Rule {
 }
 
 /// The target in a field, `path[?query]`; `None` if there is no such field.
-fn read<'a>(request: &Request<'a>, field: &str) -> Result<Option<&'a str>, &'static str> {
+fn read<'a>(request: &HttpRuleInput<'a>, field: &str) -> Result<Option<&'a str>, &'static str> {
     let mut found = request.fields.iter().filter(|f| same_variable(f.name, field));
     let Some(first) = found.next() else {
         return Ok(None);
@@ -203,8 +207,8 @@ fn read<'a>(request: &Request<'a>, field: &str) -> Result<Option<&'a str>, &'sta
     };
     let at = rest.find('/').ok_or("the Destination has no path")?;
     let (authority, target) = rest.split_at(at);
-    match (Host::read(authority), Host::read(request.host)) {
-        (Some(there), Some(here)) if there.same_place(&here) => Ok(Some(target)),
+    match (HostPort::read(authority), HostPort::read(request.host)) {
+        (Some(there), Some(here)) if there.same_authority(&here) => Ok(Some(target)),
         _ => Err("the Destination is on another host"),
     }
 }

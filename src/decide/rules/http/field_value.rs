@@ -5,16 +5,16 @@ use std::borrow::Cow;
 
 use httparse::Header;
 
-use super::host::{self, Host};
-use super::query::{Plus, decode, same_key};
+use super::host::{self, HostPort};
+use super::query::{PlusMeaning, decode, same_key};
 use crate::base::Reason;
 use crate::base::field::same_variable;
 
 /// Why a resource could not be named.
-pub(super) type Unnamed = (Reason, &'static str);
+pub(super) type NamingError = (Reason, &'static str);
 
-pub(super) fn host<'a>(host: &'a str, fields: &[Header<'_>]) -> Result<Host<'a>, Unnamed> {
-    let host = Host::read(host).ok_or(bad(
+pub(super) fn host<'a>(host: &'a str, fields: &[Header<'_>]) -> Result<HostPort<'a>, NamingError> {
+    let host = HostPort::read(host).ok_or(bad(
         "the rule names its resource by the host, and the Host field is missing or can't be read",
     ))?;
     if host::others(fields).any(|other| other.is_none_or(|other| !other.same_name(&host))) {
@@ -27,7 +27,7 @@ pub(super) fn host<'a>(host: &'a str, fields: &[Header<'_>]) -> Result<Host<'a>,
 
 /// The value of the only header field with this name. Fields count too if some backend could take their names
 /// for this one.
-pub(super) fn header_value<'a>(fields: &[Header<'a>], name: &str) -> Result<&'a str, Unnamed> {
+pub(super) fn header_value<'a>(fields: &[Header<'a>], name: &str) -> Result<&'a str, NamingError> {
     let alike = || fields.iter().filter(|field| same_variable(field.name, name));
     let field = alike()
         .find(|field| field.name.eq_ignore_ascii_case(name))
@@ -44,7 +44,11 @@ pub(super) fn header_value<'a>(fields: &[Header<'a>], name: &str) -> Result<&'a 
 
 /// The value of the only query field with this name. Fields count too if some backend could take their names
 /// for this one.
-pub(super) fn query_value<'a>(query: &'a str, name: &str, plus: Plus) -> Result<Cow<'a, str>, Unnamed> {
+pub(super) fn query_value<'a>(
+    query: &'a str,
+    name: &str,
+    plus: PlusMeaning,
+) -> Result<Cow<'a, str>, NamingError> {
     if query.contains([';', '#', '\\']) || query.bytes().any(|b| b <= b' ' || b == 0x7f) {
         return Err(ambiguous(
             "the query names the resource and can be read in two ways",
@@ -69,7 +73,7 @@ pub(super) fn query_value<'a>(query: &'a str, name: &str, plus: Plus) -> Result<
 }
 
 /// Refuses a value that a backend could read as another name.
-pub(super) fn check_value(value: &str) -> Result<(), Unnamed> {
+pub(super) fn check_value(value: &str) -> Result<(), NamingError> {
     if value.is_empty() {
         return Err(bad("a field that names the resource is empty"));
     }
@@ -83,10 +87,10 @@ pub(super) fn check_value(value: &str) -> Result<(), Unnamed> {
     }
 }
 
-pub(super) fn bad(detail: &'static str) -> Unnamed {
+pub(super) fn bad(detail: &'static str) -> NamingError {
     (Reason::BadRequest, detail)
 }
 
-pub(super) fn ambiguous(detail: &'static str) -> Unnamed {
+pub(super) fn ambiguous(detail: &'static str) -> NamingError {
     (Reason::AmbiguousPath, detail)
 }

@@ -3,49 +3,49 @@
 
 use std::ptr;
 
-use super::fit::Fit;
-use super::path::Segments;
-use super::pattern::Capture;
-use super::request::{Asked, Tried};
-use super::select::InvalidValue;
-use super::{Rule, RuleSet, demands};
+use super::fit::RuleMatch;
+use super::path::PathSegments;
+use super::pattern::PathCapture;
+use super::request::{HeadMatch, RequestView};
+use super::select::InvalidValueError;
+use super::{HttpRule, HttpRules, index_fields};
 use crate::base::Reason;
-use crate::decide::rules::index::Field;
-use crate::decide::rules::verdict::{Fault, Objection, Worded};
-use crate::decide::rules::{AnyRule, Mode};
+use crate::decide::rules::index::IndexField;
+use crate::decide::rules::verdict::{DetailedObjection, ObjectionKind, RuleObjection};
+use crate::decide::rules::{AnyRule, RuleMode};
 
 /// The rule that the verdict on a request belongs to, and whether the request is a write.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Taken<'r> {
-    pub(crate) rule: Option<&'r Rule>,
+pub(crate) struct MatchedRule<'r> {
+    pub(crate) rule: Option<&'r HttpRule>,
     pub(crate) write: bool,
 }
 
 /// The rules that would refuse a request, unless a later rule takes it.
 #[derive(Default)]
-struct Doubts<'r> {
+struct DeferredRefusals<'r> {
     /// Each with the capture of its path whose value has another type.
-    other_types: Vec<(&'r Rule, &'r Capture)>,
+    other_types: Vec<(&'r HttpRule, &'r PathCapture)>,
     /// The first rule that only observes, and can't read the body. It must not hide a rule that enforces.
-    observer: Option<(&'r Rule, InvalidValue)>,
+    observer: Option<(&'r HttpRule, InvalidValueError)>,
 }
 
-impl RuleSet {
+impl HttpRules {
     /// The first rule that takes the request. Objects if stores could differ on that, or if the rule can't read it.
     pub(super) fn find<'r>(
         &'r self,
-        asked: &Asked<'_>,
-        segments: &Segments,
-    ) -> Result<Option<&'r Rule>, Box<Worded>> {
-        let see = |field: &Field| demands::see(asked, segments, field);
-        let found = self.former.shortcuts.first(&self.rules, see, |rule| {
-            let tried = rule.try_on(asked, segments);
-            (!tried.is_ruled_out()).then_some((rule, tried))
+        view: &RequestView<'_>,
+        segments: &PathSegments,
+    ) -> Result<Option<&'r HttpRule>, Box<DetailedObjection>> {
+        let value_of = |field: &IndexField| index_fields::field_value(view, segments, field);
+        let found = self.former.shortcuts.first(&self.rules, value_of, |rule| {
+            let head_match = rule.match_head(view, segments);
+            (!head_match.is_ruled_out()).then_some((rule, head_match))
         });
         match found {
             None => Ok(None),
-            Some((rule, Tried::Matches)) if !rule.looks_further() => Ok(Some(rule)),
-            Some((rule, _)) => self.find_from(rule, asked, segments),
+            Some((rule, HeadMatch::Matches)) if !rule.needs_more_checks() => Ok(Some(rule)),
+            Some((rule, _)) => self.find_from(rule, view, segments),
         }
     }
 
@@ -53,77 +53,84 @@ impl RuleSet {
     #[inline(never)]
     fn find_from<'r>(
         &'r self,
-        first: &'r Rule,
-        asked: &Asked<'_>,
-        segments: &Segments,
-    ) -> Result<Option<&'r Rule>, Box<Worded>> {
-        let mut doubts = Doubts::default();
+        first: &'r HttpRule,
+        view: &RequestView<'_>,
+        segments: &PathSegments,
+    ) -> Result<Option<&'r HttpRule>, Box<DetailedObjection>> {
+        let mut deferred = DeferredRefusals::default();
         // The index of a rule that another crate has built may be wrong.
-        let is_first = |rule: &&Rule| ptr::eq(*rule, first);
+        let is_first = |rule: &&HttpRule| ptr::eq(*rule, first);
         let start = self
             .rules
             .get(first.index)
             .filter(is_first)
             .map_or(0, |rule| rule.index);
         for rule in &self.rules[start..] {
-            match rule.fit(asked, segments) {
-                Fit::Head(Tried::Matches) => return doubts.resolve(Some(rule), asked, segments),
-                Fit::Head(tried) if !tried.is_ruled_out() => return Err(rule.uncertain(tried, asked)),
-                Fit::Head(_) | Fit::OtherSpelling | Fit::OtherBody(_) => {}
-                Fit::OtherType(capture) => doubts.other_types.push((rule, capture)),
-                Fit::NeedsBody => return Err(Objection::new(Fault::NeedsBody, Some(rule)).into()),
-                Fit::BadBody(invalid) if rule.mode == Mode::Observe => {
-                    doubts.observer.get_or_insert((rule, invalid));
+            match rule.fit(view, segments) {
+                RuleMatch::Head(HeadMatch::Matches) => return deferred.resolve(Some(rule), view, segments),
+                RuleMatch::Head(head_match) if !head_match.is_ruled_out() => {
+                    return Err(rule.uncertain(head_match, view));
                 }
-                Fit::BadBody(invalid) => return Err(rule.unreadable(invalid)),
+                RuleMatch::Head(_) | RuleMatch::OtherSpelling | RuleMatch::OtherBody(_) => {}
+                RuleMatch::OtherType(capture) => deferred.other_types.push((rule, capture)),
+                RuleMatch::NeedsBody => {
+                    return Err(RuleObjection::new(ObjectionKind::NeedsBody, Some(rule)).into());
+                }
+                RuleMatch::BadBody(invalid) if rule.mode == RuleMode::Observe => {
+                    deferred.observer.get_or_insert((rule, invalid));
+                }
+                RuleMatch::BadBody(invalid) => return Err(rule.unreadable(invalid)),
             }
         }
-        doubts.resolve(None, asked, segments)
+        deferred.resolve(None, view, segments)
     }
 }
 
-impl<'r> Doubts<'r> {
-    /// `taker` is the first rule that takes the request.
+impl<'r> DeferredRefusals<'r> {
+    /// `matching` is the first rule that takes the request.
     fn resolve(
         self,
-        taker: Option<&'r Rule>,
-        asked: &Asked<'_>,
-        segments: &Segments,
-    ) -> Result<Option<&'r Rule>, Box<Worded>> {
-        let is_enforced = taker.is_some_and(|rule| rule.mode == Mode::Enforce && !rule.passes());
+        matching: Option<&'r HttpRule>,
+        view: &RequestView<'_>,
+        segments: &PathSegments,
+    ) -> Result<Option<&'r HttpRule>, Box<DetailedObjection>> {
+        let is_enforced = matching.is_some_and(|rule| rule.mode == RuleMode::Enforce && !rule.passes());
         let observer = self.observer.filter(|_| !is_enforced);
-        let next = observer.as_ref().map(|(rule, _)| *rule).or(taker);
+        let next = observer.as_ref().map(|(rule, _)| *rule).or(matching);
         let refusing = self.other_types.into_iter().filter(|(rule, capture)| {
-            let writes = rule.writes(asked) || next.is_some_and(|next| next.writes(asked));
+            let writes = rule.writes(view) || next.is_some_and(|next| next.writes(view));
             let is_expected = next.is_some_and(|next| next.path.expects_other_than(capture));
-            writes && !is_expected && (rule.mode == Mode::Enforce || !is_enforced)
+            writes && !is_expected && (rule.mode == RuleMode::Enforce || !is_enforced)
         });
-        if let Some((rule, capture)) = refusing.min_by_key(|(rule, _)| rule.mode == Mode::Observe) {
-            return Err(rule.unreadable(rule.path.misfit_in_words(capture, segments, rule.fold_case)));
+        if let Some((rule, capture)) = refusing.min_by_key(|(rule, _)| rule.mode == RuleMode::Observe) {
+            return Err(rule.unreadable(rule.path.type_mismatch_error(capture, segments, rule.fold_case)));
         }
-        observer.map_or(Ok(taker), |(rule, invalid)| Err(rule.unreadable(invalid)))
+        observer.map_or(Ok(matching), |(rule, invalid)| Err(rule.unreadable(invalid)))
     }
 }
 
-impl Rule {
+impl HttpRule {
     /// The objection of this rule to a value or a body.
     #[cold]
-    pub(super) fn unreadable(&self, InvalidValue(words): InvalidValue) -> Box<Worded> {
-        let fault = Fault::Invalid(Reason::BadRequest, UNREADABLE);
-        Objection::new(fault, Some(self)).with_words(words)
+    pub(super) fn unreadable(&self, InvalidValueError(words): InvalidValueError) -> Box<DetailedObjection> {
+        let fault = ObjectionKind::Invalid(Reason::BadRequest, UNREADABLE);
+        RuleObjection::new(fault, Some(self)).with_detail(words)
     }
 
     #[cold]
-    fn uncertain(&self, tried: Tried, asked: &Asked<'_>) -> Box<Worded> {
-        let (reason, detail) = match tried {
-            Tried::Parameters => (Reason::AmbiguousPath, PARAMETERS),
-            Tried::Shifted => (Reason::AmbiguousPath, SHIFTED),
-            Tried::Unclear(detail) => (Reason::BadRequest, detail),
+    fn uncertain(&self, head_match: HeadMatch, view: &RequestView<'_>) -> Box<DetailedObjection> {
+        let (reason, detail) = match head_match {
+            HeadMatch::Parameters => (Reason::AmbiguousPath, PARAMETERS),
+            HeadMatch::Shifted => (Reason::AmbiguousPath, SHIFTED),
+            HeadMatch::Unclear(detail) => (Reason::BadRequest, detail),
             _ => (Reason::BadRequest, METHOD_CASE),
         };
-        let objection = Objection::new(Fault::Uncertain(reason, detail), Some(self));
-        match self.conditions.field_that_gives(tried, asked, self.fold_case) {
-            Some(field) => objection.with_words(format!("{detail}: {field}")),
+        let objection = RuleObjection::new(ObjectionKind::Uncertain(reason, detail), Some(self));
+        match self
+            .conditions
+            .field_with_result(head_match, view, self.fold_case)
+        {
+            Some(field) => objection.with_detail(format!("{detail}: {field}")),
             None => objection.into(),
         }
     }

@@ -1,97 +1,97 @@
 //! Compares one rule with one request: first the head, then the types in the path, then the body.
 
-use super::Rule;
-use super::body_condition::{BodyCondition, Fitting};
-use super::content::Content;
-use super::path::Segments;
-use super::pattern::Capture;
-use super::request::{Asked, Tried};
-use super::select::{InvalidValue, check_readable};
+use super::HttpRule;
+use super::body_condition::{BodyCondition, BodyMatch};
+use super::content::RequestContent;
+use super::path::PathSegments;
+use super::pattern::PathCapture;
+use super::request::{HeadMatch, RequestView};
+use super::select::{InvalidValueError, check_readable};
 use crate::decide::rules::AnyRule;
 
 /// How a rule and a request fit together.
 #[derive(Clone, Debug)]
-pub(super) enum Fit<'r> {
+pub(super) enum RuleMatch<'r> {
     /// The head has decided.
-    Head(Tried),
+    Head(HeadMatch),
     /// The rule would spare the request a fence, and the path has its fixed text in percent-encoding.
     OtherSpelling,
     /// This capture of the path has a value of another type.
-    OtherType(&'r Capture),
+    OtherType(&'r PathCapture),
     /// This condition doesn't hold.
     OtherBody(&'r BodyCondition),
     /// The head fits, and the rule has to see the body.
     NeedsBody,
     /// The head fits, and the rule refuses the body.
-    BadBody(InvalidValue),
+    BadBody(InvalidValueError),
 }
 
-impl Fit<'_> {
-    const TAKES: Fit<'static> = Fit::Head(Tried::Matches);
+impl RuleMatch<'_> {
+    const MATCHES: RuleMatch<'static> = RuleMatch::Head(HeadMatch::Matches);
 
     /// Whether later rules may take the request as if this rule weren't there.
     #[inline]
     pub(super) fn is_ruled_out(&self) -> bool {
         match self {
-            Fit::Head(tried) => tried.is_ruled_out(),
-            Fit::OtherSpelling | Fit::OtherBody(_) => true,
-            Fit::OtherType(_) | Fit::NeedsBody | Fit::BadBody(_) => false,
+            RuleMatch::Head(head_match) => head_match.is_ruled_out(),
+            RuleMatch::OtherSpelling | RuleMatch::OtherBody(_) => true,
+            RuleMatch::OtherType(_) | RuleMatch::NeedsBody | RuleMatch::BadBody(_) => false,
         }
     }
 }
 
-impl Rule {
-    pub(super) fn fit(&self, asked: &Asked<'_>, segments: &Segments) -> Fit<'_> {
-        match self.try_on(asked, segments) {
-            Tried::Matches => self.fit_further(asked, segments),
-            tried => Fit::Head(tried),
+impl HttpRule {
+    pub(super) fn fit(&self, view: &RequestView<'_>, segments: &PathSegments) -> RuleMatch<'_> {
+        match self.match_head(view, segments) {
+            HeadMatch::Matches => self.fit_further(view, segments),
+            head_match => RuleMatch::Head(head_match),
         }
     }
 
-    /// False if [`Rule::try_on`] says all that there is to say.
+    /// False if [`HttpRule::match_head`] says all that there is to say.
     #[inline]
-    pub(super) fn looks_further(&self) -> bool {
-        self.path.added.is_some() || self.path.has_types() || self.fences.is_empty()
+    pub(super) fn needs_more_checks(&self) -> bool {
+        self.path.extra.is_some() || self.path.has_types() || self.fences.is_empty()
     }
 
-    fn fit_further(&self, asked: &Asked<'_>, segments: &Segments) -> Fit<'_> {
-        if self.spares(asked) && !self.path.is_spelled_plainly(segments, self.fold_case) {
-            return Fit::OtherSpelling;
+    fn fit_further(&self, view: &RequestView<'_>, segments: &PathSegments) -> RuleMatch<'_> {
+        if self.exempts(view) && !self.path.is_spelled_plainly(segments, self.fold_case) {
+            return RuleMatch::OtherSpelling;
         }
-        if let Some(capture) = self.path.misfit(segments, self.fold_case) {
-            return Fit::OtherType(capture);
+        if let Some(capture) = self.path.type_mismatch(segments, self.fold_case) {
+            return RuleMatch::OtherType(capture);
         }
         if !self.reads_body() {
-            return Fit::TAKES;
+            return RuleMatch::MATCHES;
         }
-        let readable = match asked.content {
-            Content::Whole(body) => check_readable(body, self.body_formats()),
-            Content::Keys(_) | Content::InQuery => Ok(()),
-            Content::Unread => return Fit::NeedsBody,
-            Content::OverLimit => Err(InvalidValue(OVER_LIMIT.into())),
+        let readable = match view.content {
+            RequestContent::Whole(body) => check_readable(body, self.body_formats()),
+            RequestContent::Keys(_) | RequestContent::InQuery => Ok(()),
+            RequestContent::Unread => return RuleMatch::NeedsBody,
+            RequestContent::OverLimit => Err(InvalidValueError(OVER_LIMIT.into())),
         };
-        let fit = readable.and_then(|()| self.fit_conditions(asked));
-        fit.unwrap_or_else(Fit::BadBody)
+        let fit = readable.and_then(|()| self.fit_conditions(view));
+        fit.unwrap_or_else(RuleMatch::BadBody)
     }
 
     /// Whether the request would be a fenced write, but for this rule's `action` or `safe_methods`.
-    pub(super) fn spares(&self, asked: &Asked<'_>) -> bool {
-        self.passes() || asked.is_listeners_write && !self.writes(asked)
+    pub(super) fn exempts(&self, view: &RequestView<'_>) -> bool {
+        self.passes() || view.is_listeners_write && !self.writes(view)
     }
 
-    fn fit_conditions(&self, asked: &Asked<'_>) -> Result<Fit<'_>, InvalidValue> {
+    fn fit_conditions(&self, view: &RequestView<'_>) -> Result<RuleMatch<'_>, InvalidValueError> {
         let mut unclear = None;
         for condition in self.body_conditions() {
-            match condition.ask(asked, self.fold_case)? {
-                Fitting::All => {}
-                Fitting::Partly if self.writes(asked) && !self.passes() => {
+            match condition.evaluate(view, self.fold_case)? {
+                BodyMatch::All => {}
+                BodyMatch::Partly if self.writes(view) && !self.passes() => {
                     unclear = unclear.or(Some(condition))
                 }
-                Fitting::Partly | Fitting::Nothing => return Ok(Fit::OtherBody(condition)),
+                BodyMatch::Partly | BodyMatch::Nothing => return Ok(RuleMatch::OtherBody(condition)),
             }
         }
-        unclear.map_or(Ok(Fit::TAKES), |condition| {
-            Err(InvalidValue(format!(
+        unclear.map_or(Ok(RuleMatch::MATCHES), |condition| {
+            Err(InvalidValueError(format!(
                 "the rule asks for {}, and only some values fit, or one fits only in another spelling; send each kind \
                  of call in its own request",
                 condition.description()
@@ -100,43 +100,43 @@ impl Rule {
     }
 
     /// Compares the head alone.
-    pub(super) fn try_on(&self, asked: &Asked<'_>, segments: &Segments) -> Tried {
+    pub(super) fn match_head(&self, view: &RequestView<'_>, segments: &PathSegments) -> HeadMatch {
         let path = self.path.fit(segments, self.fold_case);
-        if path == Tried::OtherPath {
+        if path == HeadMatch::OtherPath {
             return path;
         }
-        let method = self.takes_method(asked);
-        if method == Tried::OtherMethod {
+        let method = self.match_method(view);
+        if method == HeadMatch::OtherMethod {
             return method;
         }
-        let conditions = self.conditions.ask(asked, self.fold_case);
+        let conditions = self.conditions.evaluate(view, self.fold_case);
         if conditions.is_ruled_out() {
             return conditions;
         }
         let checks = [method, path, conditions];
         checks
             .into_iter()
-            .find(|tried| *tried != Tried::Matches)
-            .unwrap_or(Tried::Matches)
+            .find(|head_match| *head_match != HeadMatch::Matches)
+            .unwrap_or(HeadMatch::Matches)
     }
 
-    pub(super) fn takes_method(&self, asked: &Asked<'_>) -> Tried {
-        if !self.writes(asked) && !self.passes() {
-            return match self.takes_reads() {
-                true => Tried::Matches,
-                false => Tried::OtherMethod,
+    pub(super) fn match_method(&self, view: &RequestView<'_>) -> HeadMatch {
+        if !self.writes(view) && !self.passes() {
+            return match self.matches_reads() {
+                true => HeadMatch::Matches,
+                false => HeadMatch::OtherMethod,
             };
         }
         let Some(methods) = &self.methods else {
-            return Tried::Matches;
+            return HeadMatch::Matches;
         };
-        let method = asked.request.method;
+        let method = view.request.method;
         if methods.iter().any(|m| **m == *method) {
-            Tried::Matches
+            HeadMatch::Matches
         } else if methods.iter().any(|m| m.eq_ignore_ascii_case(method)) {
-            Tried::MethodCase
+            HeadMatch::MethodCase
         } else {
-            Tried::OtherMethod
+            HeadMatch::OtherMethod
         }
     }
 }

@@ -5,20 +5,20 @@ use std::borrow::Cow;
 use smallvec::SmallVec;
 
 use super::capture::NamedCapture;
-use super::request::Asked;
-use super::select::InvalidValue;
+use super::request::RequestView;
+use super::select::InvalidValueError;
 use crate::decide::rules::verdict::{RESOURCES_MAX, TOO_MANY_RESOURCES};
 
 /// The ids that one request has for the named captures of one template.
 #[derive(Debug)]
-pub(super) struct Ids<'a> {
-    columns: SmallVec<[Column<'a>; 1]>,
+pub(super) struct CapturedIds<'a> {
+    columns: SmallVec<[IdColumn<'a>; 1]>,
     count: usize,
 }
 
 /// The ids of one capture.
 #[derive(Debug)]
-struct Column<'a> {
+struct IdColumn<'a> {
     ids: Vec<Cow<'a, str>>,
     /// After how many combinations the next id follows.
     stride: usize,
@@ -26,37 +26,43 @@ struct Column<'a> {
 
 /// One id for each named capture of a template.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Combination<'i> {
-    columns: &'i [Column<'i>],
+pub(super) struct IdCombination<'i> {
+    columns: &'i [IdColumn<'i>],
     index: usize,
 }
 
-impl<'a> Ids<'a> {
+impl<'a> CapturedIds<'a> {
     /// A write needs a value for each capture. A read that lacks one has no combination.
-    pub(super) fn of(captures: &[NamedCapture], asked: &Asked<'a>) -> Result<Ids<'a>, InvalidValue> {
-        Ids::combine(captures, |capture| match capture.ids(asked)? {
-            ids if ids.is_empty() && asked.write => Err(capture.lack(asked)),
+    pub(super) fn of(
+        captures: &[NamedCapture],
+        view: &RequestView<'a>,
+    ) -> Result<CapturedIds<'a>, InvalidValueError> {
+        CapturedIds::combine(captures, |capture| match capture.ids(view)? {
+            ids if ids.is_empty() && view.write => Err(capture.missing_value_error(view)),
             ids => Ok(ids),
         })
     }
 
     /// The same without the values that are no ids. It fails only for too many combinations.
-    pub(super) fn valid(captures: &[NamedCapture], asked: &Asked<'a>) -> Result<Ids<'a>, InvalidValue> {
+    pub(super) fn valid(
+        captures: &[NamedCapture],
+        view: &RequestView<'a>,
+    ) -> Result<CapturedIds<'a>, InvalidValueError> {
         let ids_of = |capture: &NamedCapture| {
             capture
                 .sources
                 .iter()
-                .flat_map(|source| capture.valid_ids(source, asked))
+                .flat_map(|source| capture.valid_ids(source, view))
                 .collect()
         };
-        Ids::combine(captures, |capture| Ok(ids_of(capture)))
+        CapturedIds::combine(captures, |capture| Ok(ids_of(capture)))
     }
 
     fn combine(
         captures: &[NamedCapture],
-        ids_of: impl Fn(&NamedCapture) -> Result<Vec<Cow<'a, str>>, InvalidValue>,
-    ) -> Result<Ids<'a>, InvalidValue> {
-        let mut columns = SmallVec::<[Column<'a>; 1]>::new();
+        ids_of: impl Fn(&NamedCapture) -> Result<Vec<Cow<'a, str>>, InvalidValueError>,
+    ) -> Result<CapturedIds<'a>, InvalidValueError> {
+        let mut columns = SmallVec::<[IdColumn<'a>; 1]>::new();
         let mut count = 1;
         for capture in captures {
             let ids = ids_of(capture)?;
@@ -68,31 +74,31 @@ impl<'a> Ids<'a> {
                 count *= ids.len();
             }
             if count > RESOURCES_MAX {
-                return Err(InvalidValue(TOO_MANY_RESOURCES.into()));
+                return Err(InvalidValueError(TOO_MANY_RESOURCES.into()));
             }
-            columns.push(Column { ids, stride });
+            columns.push(IdColumn { ids, stride });
         }
-        Ok(Ids { columns, count })
+        Ok(CapturedIds { columns, count })
     }
 
-    pub(super) fn combinations(&self) -> impl Iterator<Item = Combination<'_>> {
-        (0..self.count).map(|index| Combination {
+    pub(super) fn combinations(&self) -> impl Iterator<Item = IdCombination<'_>> {
+        (0..self.count).map(|index| IdCombination {
             columns: &self.columns,
             index,
         })
     }
 }
 
-impl<'i> Combination<'i> {
+impl<'i> IdCombination<'i> {
     /// For a template without named captures.
-    pub(super) const EMPTY: Combination<'static> = Combination {
+    pub(super) const EMPTY: IdCombination<'static> = IdCombination {
         columns: &[],
         index: 0,
     };
 
     /// The id of the template's capture with this index.
     pub(super) fn id(self, capture: usize) -> Option<&'i str> {
-        let Column { ids, stride } = self.columns.get(capture)?;
+        let IdColumn { ids, stride } = self.columns.get(capture)?;
         Some(&ids[self.index / stride % ids.len()])
     }
 }

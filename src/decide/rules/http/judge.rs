@@ -1,58 +1,58 @@
 //! Finds the rule of an HTTP request, and extracts its claims for the verdict.
 //!
-//! [`RuleSet::extract`] runs for every request. Once its [`Scratch`] is warm it allocates only for ambiguous
+//! [`HttpRules::extract`] runs for every request. Once its [`RuleScratch`] is warm it allocates only for ambiguous
 //! paths and for names beyond ASCII whose letter case is folded.
 
 use httparse::Header;
 
 use super::claims::deny;
-use super::content::Content;
-use super::find::Taken;
+use super::content::RequestContent;
+use super::find::MatchedRule;
 use super::overrides::refuse_header;
-use super::path::{self, Tail};
-use super::request::{Asked, Request, Tried, split_target};
+use super::path::{self, PathTail};
+use super::request::{HeadMatch, HttpRuleInput, RequestView, split_target};
 use super::special_fields::SpecialFields;
-use super::{Rule, RuleSet};
+use super::{HttpRule, HttpRules};
 use crate::base::Reason;
-use crate::decide::rules::verdict::{Claims, Objection, Verdict};
-use crate::decide::rules::{AnyRule, Locks, Policy, Scratch, Sent};
+use crate::decide::rules::verdict::{RequestClaims, RuleObjection, Verdict};
+use crate::decide::rules::{AnyRule, ClientLocks, RawToken, RuleScratch, UnmatchedPolicy};
 
-/// The result of [`RuleSet::judge`].
+/// The result of [`HttpRules::judge`].
 #[derive(Clone, Debug)]
-pub enum Judgement<'r> {
+pub enum HttpVerdict<'r> {
     /// The request goes through without a comparison.
     Pass {
         /// The rule that takes the request, if any: it compares nothing for this request.
-        rule: Option<&'r Rule>,
+        rule: Option<&'r HttpRule>,
         /// Whether the request is a write. Only a rule with `action: pass` can take it then.
         write: bool,
     },
     /// The request's tokens must be compared with the marks. The claims are in the scratch.
     Fenced {
         /// The rule that takes the request.
-        rule: &'r Rule,
+        rule: &'r HttpRule,
         /// Whether the request is a write. Reads are never flights.
         write: bool,
     },
     /// The request must not reach the backend.
-    Refused(Denial<'r>),
+    Refused(HttpDenial<'r>),
 }
 
 /// Why a request must not reach the backend, whatever the marks are.
 #[derive(Clone, Debug)]
-pub struct Denial<'r> {
+pub struct HttpDenial<'r> {
     /// The reason that the client gets.
     pub reason: Reason,
     /// The reason in words.
     pub detail: &'static str,
     /// The rule that takes the request, if that is known.
-    pub rule: Option<&'r Rule>,
+    pub rule: Option<&'r HttpRule>,
     /// The index of the claim that is wrong, if it is about one.
     pub claim: Option<usize>,
     binds: bool,
 }
 
-impl Denial<'_> {
+impl HttpDenial<'_> {
     /// Whether the request is refused even if the rule only observes. If the rule is uncertain, the request
     /// could belong to another rule, which enforces.
     #[must_use]
@@ -61,13 +61,13 @@ impl Denial<'_> {
     }
 }
 
-impl RuleSet {
+impl HttpRules {
     /// Finds the rule, the resources and the tokens of a request. It sees no body, so a rule that reads one refuses the
     /// request.
-    pub fn judge<'r>(&'r self, request: &Request<'_>, scratch: &mut Scratch) -> Judgement<'r> {
-        let Taken { rule, write } = self.extract(request, Content::Unread, scratch);
+    pub fn judge<'r>(&'r self, request: &HttpRuleInput<'_>, scratch: &mut RuleScratch) -> HttpVerdict<'r> {
+        let MatchedRule { rule, write } = self.extract(request, RequestContent::Unread, scratch);
         match (scratch.claims.objection(), rule) {
-            (Some(objection), _) => Judgement::Refused(Denial {
+            (Some(objection), _) => HttpVerdict::Refused(HttpDenial {
                 reason: objection.reason(),
                 detail: objection.detail(),
                 rule,
@@ -75,22 +75,22 @@ impl RuleSet {
                 binds: objection.observer().is_none(),
             }),
             (None, Some(rule)) if scratch.claims.verdict() != Verdict::Pass => {
-                Judgement::Fenced { rule, write }
+                HttpVerdict::Fenced { rule, write }
             }
-            (None, _) => Judgement::Pass { rule, write },
+            (None, _) => HttpVerdict::Pass { rule, write },
         }
     }
 
     /// Puts the claims of a request into the scratch.
     pub(crate) fn extract(
         &self,
-        request: &Request<'_>,
-        content: Content<'_>,
-        scratch: &mut Scratch,
-    ) -> Taken<'_> {
+        request: &HttpRuleInput<'_>,
+        content: RequestContent<'_>,
+        scratch: &mut RuleScratch,
+    ) -> MatchedRule<'_> {
         scratch.claims.clear();
         let taken = self.try_extract(request, content, scratch);
-        Taken {
+        MatchedRule {
             write: taken.map_or_else(|_| self.could_write(request), |taken| taken.write),
             rule: self.conclude(taken.map(|taken| taken.rule), scratch),
         }
@@ -98,7 +98,7 @@ impl RuleSet {
 
     /// For a request whose rule is not known.
     #[cold]
-    fn could_write(&self, request: &Request<'_>) -> bool {
+    fn could_write(&self, request: &HttpRuleInput<'_>) -> bool {
         self.may_write(request.method) || SpecialFields::of(request.fields).method_override
     }
 
@@ -106,9 +106,9 @@ impl RuleSet {
     #[inline]
     pub(super) fn conclude<'r>(
         &'r self,
-        found: Result<Option<&'r Rule>, Objection>,
-        scratch: &mut Scratch,
-    ) -> Option<&'r Rule> {
+        found: Result<Option<&'r HttpRule>, RuleObjection>,
+        scratch: &mut RuleScratch,
+    ) -> Option<&'r HttpRule> {
         let found = found.unwrap_or_else(|objection| {
             scratch.claims.object(objection);
             None
@@ -123,108 +123,108 @@ impl RuleSet {
     /// checks go on: a rule that only observes must not hide a `Destination` under a rule that enforces.
     fn try_extract(
         &self,
-        request: &Request<'_>,
-        content: Content<'_>,
-        scratch: &mut Scratch,
-    ) -> Result<Taken<'_>, Objection> {
+        request: &HttpRuleInput<'_>,
+        content: RequestContent<'_>,
+        scratch: &mut RuleScratch,
+    ) -> Result<MatchedRule<'_>, RuleObjection> {
         let special = SpecialFields::of(request.fields);
-        let (path, asked) = self.ask(request, &special, content);
-        let write = asked.write;
+        let (path, view) = self.request_view(request, &special, content);
+        let write = view.write;
         let claims = &mut scratch.claims;
         if request.target == "*" && !write {
             // `OPTIONS *` asks about the server as a whole, so it has no path that a rule could match.
             refuse_override(&special, true)?;
-            self.meet_no_rule(write, claims);
-            return Ok(Taken { rule: None, write });
+            self.record_unmatched(write, claims);
+            return Ok(MatchedRule { rule: None, write });
         }
         if let Err(detail) = self.read_path(path, &mut scratch.segments) {
-            self.check_ambiguous(&asked, &special, path, detail)?;
-            self.meet_no_rule(write, claims);
-            return Ok(Taken { rule: None, write });
+            self.check_ambiguous(&view, &special, path, detail)?;
+            self.record_unmatched(write, claims);
+            return Ok(MatchedRule { rule: None, write });
         }
-        let taken = self.find_and_take(&asked, &special, scratch)?;
+        let taken = self.find_and_apply_rule(&view, &special, scratch)?;
         match self.may_be_overridden(taken.rule) {
-            true => self.take_overrides(taken, &asked, &special, scratch),
+            true => self.apply_overrides(taken, &view, &special, scratch),
             false => Ok(taken),
         }
     }
 
     /// Judges the path in the scratch under one method.
     #[inline(always)] // the request's usual way calls it only once
-    pub(super) fn find_and_take(
+    pub(super) fn find_and_apply_rule(
         &self,
-        asked: &Asked<'_>,
+        view: &RequestView<'_>,
         special: &SpecialFields<'_>,
-        scratch: &mut Scratch,
-    ) -> Result<Taken<'_>, Objection> {
-        let (rule, write) = match self.find(asked, &scratch.segments) {
-            Ok(found) => (found, found.map_or(asked.write, |rule| rule.writes(asked))),
-            Err(worded) => {
-                let objection = scratch.claims.note_words(*worded);
+        scratch: &mut RuleScratch,
+    ) -> Result<MatchedRule<'_>, RuleObjection> {
+        let (rule, write) = match self.find(view, &scratch.segments) {
+            Ok(found) => (found, found.map_or(view.write, |rule| rule.writes(view))),
+            Err(detailed) => {
+                let objection = scratch.claims.record_detail(*detailed);
                 let observer = objection.observer().ok_or(objection)?;
                 scratch.claims.object(objection);
                 // The rule may not be meant for this request, so it can't make it a read.
                 let rule = &self.rules[observer];
-                (Some(rule), asked.write || rule.writes(asked))
+                (Some(rule), view.write || rule.writes(view))
             }
         };
         let under_rule;
-        let asked = if write == asked.write {
-            asked
+        let view = if write == view.write {
+            view
         } else {
-            under_rule = Asked { write, ..*asked };
+            under_rule = RequestView { write, ..*view };
             &under_rule
         };
-        self.take(rule, asked, special, scratch)?;
-        Ok(Taken { rule, write })
+        self.apply_rule(rule, view, special, scratch)?;
+        Ok(MatchedRule { rule, write })
     }
 
     /// Claims what the rule `found` names for the path in the scratch, or applies `unmatched`.
     #[inline]
-    pub(super) fn take(
+    pub(super) fn apply_rule(
         &self,
-        found: Option<&Rule>,
-        asked: &Asked<'_>,
+        found: Option<&HttpRule>,
+        view: &RequestView<'_>,
         special: &SpecialFields<'_>,
-        scratch: &mut Scratch,
-    ) -> Result<(), Objection> {
-        let (write, claims) = (asked.write, &mut scratch.claims);
+        scratch: &mut RuleScratch,
+    ) -> Result<(), RuleObjection> {
+        let (write, claims) = (view.write, &mut scratch.claims);
         let wants_claims = match found {
             Some(rule) if rule.passes() => {
-                rule.let_pass(asked, &scratch.segments, claims);
+                rule.apply_pass(view, &scratch.segments, claims);
                 false
             }
-            Some(rule) => claims.meet(rule, write, &asked.request.from, DENIED),
+            Some(rule) => claims.record_match(rule, write, &view.request.from, DENIED),
             None => false,
         };
-        self.check_fields(asked, special, found, claims)?;
+        self.check_fields(view, special, found, claims)?;
         if matches!(claims.verdict(), Verdict::Refuse(_)) {
             return Ok(());
         }
         let may_have_second_path = write && (special.destination || !self.path_fields().is_empty());
         let Some(rule) = found else {
-            if may_have_second_path && self.unmatched.writes == Policy::Pass {
-                self.check_second_paths(asked, None, special.destination, scratch);
+            if may_have_second_path && self.unmatched.writes == UnmatchedPolicy::Pass {
+                self.check_second_paths(view, None, special.destination, scratch);
             }
-            if write && std::mem::take(&mut scratch.wants_miss) {
-                scratch.miss = Some(Box::new(self.miss_of_path(asked, &scratch.segments)));
+            if write && std::mem::take(&mut scratch.wants_near_miss) {
+                scratch.near_miss = Some(Box::new(self.near_miss_of_path(view, &scratch.segments)));
             }
-            self.meet_no_rule(write, &mut scratch.claims);
+            self.record_unmatched(write, &mut scratch.claims);
             return Ok(());
         };
         for (index, fence) in rule.fences.iter().enumerate() {
             if wants_claims && fence.path_from.is_none() {
-                rule.claim(index, (asked, &scratch.segments), None, claims);
+                rule.claim(index, (view, &scratch.segments), None, claims);
             }
         }
         if may_have_second_path || write && rule.has_second_path() {
-            self.check_second_paths(asked, found, special.destination, scratch);
+            self.check_second_paths(view, found, special.destination, scratch);
         }
         if write && rule.may_pass_without_token() && !rule.passes() {
-            rule.refuse_unread_token(&asked.request, &mut scratch.claims);
+            rule.refuse_unread_token(&view.request, &mut scratch.claims);
         }
         if !self.former.is_empty() && scratch.claims.wants_former_names(rule) {
-            self.add_former_names(rule, asked, scratch)?;
+            self.add_former_names(rule, view, scratch)?;
         }
         Ok(())
     }
@@ -233,94 +233,99 @@ impl RuleSet {
     #[inline]
     pub(super) fn check_fields(
         &self,
-        asked: &Asked<'_>,
+        view: &RequestView<'_>,
         special: &SpecialFields<'_>,
-        found: Option<&Rule>,
-        claims: &mut Claims,
-    ) -> Result<(), Objection> {
-        let bound = asked.write || found.is_some() || self.has_token(asked);
+        found: Option<&HttpRule>,
+        claims: &mut RequestClaims,
+    ) -> Result<(), RuleObjection> {
+        let bound = view.write || found.is_some() || self.has_token(view);
         if special.method_override && !self.former.http.allows_override {
             return Err(refuse_header(found));
         }
         refuse_other_path(special, found, bound)?;
-        if special.connection && bound && self.loses_a_field(asked.request.fields, found) {
+        if special.connection && bound && self.loses_a_field(view.request.fields, found) {
             claims.object(deny(Reason::BadRequest, HOP_BY_HOP, found));
         }
         Ok(())
     }
 
     /// How each rule and the head of a request fit together, in order; empty if the path is ambiguous. For explanations.
-    pub fn trace(&self, request: &Request<'_>, scratch: &mut Scratch) -> Vec<(&Rule, Tried)> {
-        let (path, asked) = self.ask(request, &SpecialFields::default(), Content::Unread);
+    pub fn trace(
+        &self,
+        request: &HttpRuleInput<'_>,
+        scratch: &mut RuleScratch,
+    ) -> Vec<(&HttpRule, HeadMatch)> {
+        let (path, view) = self.request_view(request, &SpecialFields::default(), RequestContent::Unread);
         if self.read_path(path, &mut scratch.segments).is_err() {
             return Vec::new();
         }
         let segments = &scratch.segments;
         self.rules
             .iter()
-            .map(|rule| (rule, rule.try_on(&asked, segments)))
+            .map(|rule| (rule, rule.match_head(&view, segments)))
             .collect()
     }
 
-    pub(super) fn ask<'a>(
+    pub(super) fn request_view<'a>(
         &'a self,
-        request: &Request<'a>,
+        request: &HttpRuleInput<'a>,
         special: &SpecialFields<'a>,
-        content: Content<'a>,
-    ) -> (&'a str, Asked<'a>) {
+        content: RequestContent<'a>,
+    ) -> (&'a str, RequestView<'a>) {
         let (path, query) = split_target(request.target);
         let write = !self.is_safe(request.method);
-        let asked = Asked {
+        let view = RequestView {
             request: *request,
             is_listeners_write: write,
             write,
             content,
             query,
-            locks: Locks {
+            locks: ClientLocks {
                 guards: &self.former.guards,
                 name: special.lock,
                 list: special.tokens,
             },
         };
-        (path, asked)
+        (path, view)
     }
 
     /// Checks a request with an ambiguous path. Only a read without a token can pass, if no rule fits any
     /// reading of the path.
     fn check_ambiguous(
         &self,
-        asked: &Asked<'_>,
+        view: &RequestView<'_>,
         special: &SpecialFields<'_>,
         path: &str,
         detail: &'static str,
-    ) -> Result<(), Objection> {
+    ) -> Result<(), RuleObjection> {
         let readings = path::readings(path);
-        let could_match = |rule: &Rule| {
-            (rule.takes_reads() || rule.writes(asked))
-                && !rule.conditions.ask(asked, rule.fold_case).is_ruled_out()
+        let could_match = |rule: &HttpRule| {
+            (rule.matches_reads() || rule.writes(view))
+                && !rule.conditions.evaluate(view, rule.fold_case).is_ruled_out()
                 && readings.iter().any(|reading| {
                     let segment = |i: usize| &*reading[i];
-                    let fit = rule
-                        .path
-                        .fit_segments(reading.len(), Tail::default(), segment, rule.fold_case);
+                    let fit =
+                        rule.path
+                            .fit_segments(reading.len(), PathTail::default(), segment, rule.fold_case);
                     !fit.is_ruled_out()
                 })
         };
-        if asked.write || self.has_token(asked) || self.rules.iter().any(could_match) {
+        if view.write || self.has_token(view) || self.rules.iter().any(could_match) {
             return Err(deny(Reason::AmbiguousPath, detail, None));
         }
         refuse_override(special, false)
     }
 
     /// Whether the request carries the token of some rule.
-    fn has_token(&self, asked: &Asked<'_>) -> bool {
+    fn has_token(&self, view: &RequestView<'_>) -> bool {
         let mut fences = self.samples().flat_map(|rule| &rule.fences);
-        asked.locks.has_list() || fences.any(|fence| fence.token.look(&asked.request) != Sent::Nothing)
+        view.locks.has_list()
+            || fences.any(|fence| fence.token.find_token(&view.request) != RawToken::Nothing)
     }
 
     /// Whether `Connection` names a field that some rule matches by, or that the rule `found` reads. The
     /// backend would not get that field.
-    fn loses_a_field(&self, fields: &[Header<'_>], found: Option<&Rule>) -> bool {
+    fn loses_a_field(&self, fields: &[Header<'_>], found: Option<&HttpRule>) -> bool {
         fields
             .iter()
             .filter(|f| f.name.eq_ignore_ascii_case("connection"))
@@ -332,18 +337,18 @@ impl RuleSet {
             })
     }
 
-    fn meet_no_rule(&self, write: bool, claims: &mut Claims) {
+    fn record_unmatched(&self, write: bool, claims: &mut RequestClaims) {
         let detail = match write {
             true => "no rule matches this write",
             false => "no rule matches this read",
         };
-        claims.meet_no_rule(self.unmatched, write, detail);
+        claims.record_unmatched(self.unmatched, write, detail);
     }
 }
 
 /// For a request that no rule can take. Refuses it if a field asks the backend for another method, because a read could
 /// then write.
-fn refuse_override(special: &SpecialFields<'_>, bound: bool) -> Result<(), Objection> {
+fn refuse_override(special: &SpecialFields<'_>, bound: bool) -> Result<(), RuleObjection> {
     match special.method_override {
         true => Err(deny(Reason::MethodOverride, OTHER_METHOD, None)),
         false => refuse_other_path(special, None, bound),
@@ -351,7 +356,11 @@ fn refuse_override(special: &SpecialFields<'_>, bound: bool) -> Result<(), Objec
 }
 
 /// Refuses a request that asks the backend for another path, if it is `bound`: it writes, carries a token, or a rule takes it.
-fn refuse_other_path(special: &SpecialFields<'_>, rule: Option<&Rule>, bound: bool) -> Result<(), Objection> {
+fn refuse_other_path(
+    special: &SpecialFields<'_>,
+    rule: Option<&HttpRule>,
+    bound: bool,
+) -> Result<(), RuleObjection> {
     match special.path_override && bound {
         true => Err(deny(Reason::AmbiguousPath, OTHER_PATH, rule)),
         false => Ok(()),

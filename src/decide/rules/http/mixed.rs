@@ -7,12 +7,12 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use super::request::Tried;
+use super::request::HeadMatch;
 use crate::decide::rules::fold::folded;
 
 /// Captures, and the fixed texts around them.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Mixed {
+pub(super) struct MixedSegment {
     /// The names of the captures: at least one.
     pub(super) names: Box<[Box<str>]>,
     /// The text before each capture, and the text after the last one. Only the outer two can be empty.
@@ -20,9 +20,9 @@ pub(super) struct Mixed {
     folded_texts: Box<[Box<str>]>,
 }
 
-impl Mixed {
-    pub(super) fn new(texts: Vec<String>, names: Vec<Box<str>>) -> Mixed {
-        Mixed {
+impl MixedSegment {
+    pub(super) fn new(texts: Vec<String>, names: Vec<Box<str>>) -> MixedSegment {
+        MixedSegment {
             names: names.into(),
             folded_texts: texts.iter().map(|text| folded(text).collect()).collect(),
             texts: texts.into_iter().map(Into::into).collect(),
@@ -46,48 +46,48 @@ impl Mixed {
     }
 
     /// Whether the text fits as it is.
-    pub(super) fn takes(&self, text: &str, fold_case: bool) -> bool {
-        self.reading(text, fold_case).capture(0).is_some()
+    pub(super) fn matches(&self, text: &str, fold_case: bool) -> bool {
+        self.matcher(text, fold_case).capture(0).is_some()
     }
 
     /// Compares a segment. Some backends cut a segment at a `;`. It would then have other captures or belong
     /// to another rule, so a segment with a `;` is uncertain if any of its readings fits.
-    pub(super) fn fit(&self, segment: &str, fold_case: bool) -> Tried {
-        let reading = self.reading(segment, fold_case);
-        match reading.last_capture_start(|_, _| {}) {
-            Some(start) => reading.fit_end(start + 1),
-            None => Tried::OtherPath,
+    pub(super) fn fit(&self, segment: &str, fold_case: bool) -> HeadMatch {
+        let matcher = self.matcher(segment, fold_case);
+        match matcher.last_capture_start(|_, _| {}) {
+            Some(start) => matcher.fit_end(start + 1),
+            None => HeadMatch::OtherPath,
         }
     }
 
     /// Whether the first of several segments fits `start{*rest}end`.
     pub(super) fn fits_first(&self, segment: &str, fold_case: bool) -> bool {
-        let reading = self.reading(segment, fold_case);
-        reading.has_at(0, &reading.texts[0])
+        let matcher = self.matcher(segment, fold_case);
+        matcher.has_at(0, &matcher.texts[0])
     }
 
     /// Compares the last of several segments with `start{*rest}end`.
-    pub(super) fn fit_last(&self, segment: &str, fold_case: bool) -> Tried {
+    pub(super) fn fit_last(&self, segment: &str, fold_case: bool) -> HeadMatch {
         match self.end().is_empty() {
-            true => Tried::Matches,
-            false => self.reading(segment, fold_case).fit_end(0),
+            true => HeadMatch::Matches,
+            false => self.matcher(segment, fold_case).fit_end(0),
         }
     }
 
     /// What the capture with this index takes of `text`. `None` if the text doesn't fit.
     pub(super) fn capture<'t>(&self, index: usize, text: &'t str, fold_case: bool) -> Option<Cow<'t, str>> {
-        let reading = self.reading(text, fold_case);
-        let place = reading.capture(index)?;
-        Some(match reading.found {
-            Cow::Borrowed(text) => text[place].into(),
-            Cow::Owned(text) => text[place].to_owned().into(),
+        let matcher = self.matcher(text, fold_case);
+        let range = matcher.capture(index)?;
+        Some(match matcher.found {
+            Cow::Borrowed(text) => text[range].into(),
+            Cow::Owned(text) => text[range].to_owned().into(),
         })
     }
 
     /// Folding can change the length of a text, so a text is folded before it is cut. Otherwise two spellings
     /// of one name could be cut at different places. ASCII keeps its length, and needs no copy.
-    fn reading<'t>(&self, text: &'t str, fold_case: bool) -> Reading<'_, 't> {
-        Reading {
+    fn matcher<'t>(&self, text: &'t str, fold_case: bool) -> SegmentMatcher<'_, 't> {
+        SegmentMatcher {
             texts: if fold_case {
                 &self.folded_texts
             } else {
@@ -103,18 +103,18 @@ impl Mixed {
 }
 
 /// A part of a path, and the fixed texts that it is compared with.
-struct Reading<'m, 't> {
+struct SegmentMatcher<'m, 't> {
     texts: &'m [Box<str>],
     found: Cow<'t, str>,
     fold_case: bool,
 }
 
-impl Reading<'_, '_> {
+impl SegmentMatcher<'_, '_> {
     fn capture(&self, wanted: usize) -> Option<Range<usize>> {
         let mut earlier = None;
-        let start = self.last_capture_start(|index, place| {
+        let start = self.last_capture_start(|index, range| {
             if index == wanted {
-                earlier = Some(place);
+                earlier = Some(range);
             }
         })?;
         let end = self.end_before(self.found.len()).filter(|end| *end > start)?;
@@ -135,13 +135,13 @@ impl Reading<'_, '_> {
 
     /// Compares the last fixed text, which must not begin before `earliest`. Each `;` counts, because a
     /// backend may keep one that was sent as `%3B` and cut at the next.
-    fn fit_end(&self, earliest: usize) -> Tried {
+    fn fit_end(&self, earliest: usize) -> HeadMatch {
         let fits = |cut| self.end_before(cut).is_some_and(|at| at >= earliest);
         let mut cuts = memchr::memchr_iter(b';', self.found.as_bytes()).peekable();
         match (cuts.peek().is_some(), fits(self.found.len())) {
-            (false, true) => Tried::Matches,
-            (true, whole) if whole || cuts.any(fits) => Tried::Parameters,
-            _ => Tried::OtherPath,
+            (false, true) => HeadMatch::Matches,
+            (true, whole) if whole || cuts.any(fits) => HeadMatch::Parameters,
+            _ => HeadMatch::OtherPath,
         }
     }
 

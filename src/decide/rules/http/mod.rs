@@ -2,34 +2,34 @@
 //!
 //! A request is refused here if a backend could read it in another way than fencegate. Otherwise one resource
 //! could have two names, and so two fences. Two resources with the same name share a fence, which refuses too
-//! many writes, never too few. [`Template`] makes that unlikely, but can't exclude it.
+//! many writes, never too few. [`ResourceTemplate`] makes that unlikely, but can't exclude it.
 
-mod added;
 mod any_path;
 mod body_condition;
 mod capture;
 mod claims;
 mod condition;
 mod content;
-mod demands;
 mod destination;
+mod extra_terms;
 mod field_value;
 mod find;
 mod fit;
 mod ids;
+mod index_fields;
 mod judge;
 mod mixed;
 mod overrides;
-mod passing;
+mod pass_action;
 mod path_from;
 mod pattern;
 mod query;
-mod reach;
 mod renamed;
 mod request;
 mod s3;
 mod segment;
 mod select;
+mod shadowing;
 mod source;
 mod special_fields;
 mod template;
@@ -43,61 +43,62 @@ pub mod why;
 use std::hash::Hash;
 use std::ops::Deref;
 
-pub(crate) use self::added::AddedTerms;
 pub(crate) use self::body_condition::BodyCondition;
 pub(crate) use self::capture::{IdSource, NamedCapture};
-pub use self::condition::{Conditions, HostPattern, ValuePattern};
-pub(crate) use self::content::Content;
-pub use self::judge::{Denial, Judgement};
+pub use self::condition::{HostPattern, RequestConditions, ValuePattern};
+pub(crate) use self::content::RequestContent;
+pub(crate) use self::extra_terms::ExtraRuleTerms;
+pub use self::judge::{HttpDenial, HttpVerdict};
 pub(crate) use self::path_from::PathFrom;
-pub use self::pattern::Pattern;
-pub use self::request::{Request, Tried};
-pub(crate) use self::s3::Judged;
+pub use self::pattern::PathPattern;
+pub use self::request::{HeadMatch, HttpRuleInput};
+pub(crate) use self::s3::S3Extraction;
 pub(crate) use self::segment::check_capture_name;
-pub use self::source::{Carrier, TokenSource};
-pub use self::template::{Template, is_field_name};
-use super::overlap::{self, Comparison};
+pub use self::source::{HttpTokenCarrier, TokenSource};
+pub use self::template::{ResourceTemplate, is_field_name};
+use super::overlap::{self, RulesComparison};
 use super::url::{host, path};
 use super::{
-    Action, AnyRule, Demands, Fenced, Former, Paths, Rename, Renaming, RuleTerms, Rules, Unmatched, include,
+    AnyRule, FenceRename, FenceSummary, FormerRules, PathStrictness, RenameEffect, RuleAction,
+    RuleConstraints, RuleList, RuleTerms, UnmatchedPolicies, include,
 };
 use crate::base::TokenFormat;
 
 /// The rules of one HTTP listener.
 #[derive(Debug)]
-pub struct RuleSet {
+pub struct HttpRules {
     /// The rules, in order. The first rule that matches a request takes it.
-    pub rules: Box<[Rule]>,
+    pub rules: Box<[HttpRule]>,
     /// The methods that only read. Every other method is a write.
     pub safe_methods: Box<[Box<str>]>,
     /// Which paths are accepted.
-    pub paths: Paths,
+    pub paths: PathStrictness,
     /// What happens to requests that no rule takes.
-    pub unmatched: Unmatched,
+    pub unmatched: UnmatchedPolicies,
     /// The rules of earlier configurations that gave requests other names.
-    pub former: Former<RuleSet>,
+    pub former: FormerRules<HttpRules>,
 }
 
 /// One rule of an HTTP listener.
 #[derive(Debug)]
-pub struct Rule {
+pub struct HttpRule {
     /// What the rules of all protocols have.
     pub terms: RuleTerms,
     /// The paths that the rule takes.
-    pub path: Pattern,
+    pub path: PathPattern,
     /// The methods of the writes that the rule takes; `None` for all writes.
     pub methods: Option<Box<[Box<str>]>>,
     /// Further conditions that a request must meet.
-    pub conditions: Conditions,
+    pub conditions: RequestConditions,
     /// The fences: at least one, unless the rule denies or passes.
-    pub fences: Box<[FenceRule]>,
+    pub fences: Box<[HttpFence]>,
 }
 
 /// One fence of a rule: a resource, and where its token comes from.
 #[derive(Clone, Debug)]
-pub struct FenceRule {
+pub struct HttpFence {
     /// How the resource is named.
-    pub resource: Template,
+    pub resource: ResourceTemplate,
     /// The header field whose path names the resource, or `PREFIX?NAME` for a query field; `None` for the
     /// request's own path.
     pub path_from: Option<Box<str>>,
@@ -114,7 +115,7 @@ pub const SAFE_METHODS: [&str; 6] = ["GET", "HEAD", "OPTIONS", "PROPFIND", "REPO
 /// The header fields that say how a body is read.
 const BODY_FIELDS: [&str; 2] = ["content-type", "content-encoding"];
 
-impl RuleSet {
+impl HttpRules {
     /// Whether this method only reads, unless a rule has its own list. Methods are case-sensitive, so `get` is a write.
     #[must_use]
     pub fn is_safe(&self, method: &str) -> bool {
@@ -125,30 +126,35 @@ impl RuleSet {
     /// name or the client's locks.
     #[must_use]
     pub fn reads_header(&self, name: &str) -> bool {
-        let reads = |rule: &Rule| rule.reads_header(name) || rule.conditions.reads_header(name);
+        let reads = |rule: &HttpRule| rule.reads_header(name) || rule.conditions.reads_header(name);
         let is_of_locks =
             [special_fields::LOCK, special_fields::TOKENS].map(|own| name.eq_ignore_ascii_case(own));
         is_of_locks.contains(&true) || self.samples().any(reads)
     }
 
     /// Makes a long list of rules fast. The rules must not change after this.
-    pub(crate) fn with_shortcuts(self) -> RuleSet {
-        self.former.shortcuts.make(&self.rules, Rule::fields_read);
+    pub(crate) fn with_shortcuts(self) -> HttpRules {
+        self.former.shortcuts.make(&self.rules, HttpRule::fields_read);
         self
     }
 
     /// Rules that together read all the fields that any rule reads.
-    fn samples(&self) -> impl Iterator<Item = &Rule> {
+    fn samples(&self) -> impl Iterator<Item = &HttpRule> {
         self.former.shortcuts.samples(&self.rules)
     }
 
-    fn compare(&self, before: &Self) -> Comparison {
-        let lists = [self, before].map(|list| (&list.rules[..], list.former.applied(list.unmatched.writes)));
+    fn compare(&self, before: &Self) -> RulesComparison {
+        let lists = [self, before].map(|list| {
+            (
+                &list.rules[..],
+                list.former.effective_policy(list.unmatched.writes),
+            )
+        });
         self.former.shortcuts.compare(&before.former.shortcuts, lists)
     }
 }
 
-impl Rules for RuleSet {
+impl RuleList for HttpRules {
     fn terms(&self) -> impl Iterator<Item = &RuleTerms> {
         self.rules.iter().map(|rule| &rule.terms)
     }
@@ -157,15 +163,15 @@ impl Rules for RuleSet {
         self.rules.iter().any(|rule| rule.enforces() && !rule.passes())
     }
 
-    fn former(&self) -> &Former<RuleSet> {
+    fn former(&self) -> &FormerRules<HttpRules> {
         &self.former
     }
 
-    fn renaming(&self, before: &Self) -> Renaming {
+    fn renaming(&self, before: &Self) -> RenameEffect {
         self.compare(before).renaming
     }
 
-    fn renamed_fences(&self, before: &Self) -> Vec<Rename> {
+    fn renamed_fences(&self, before: &Self) -> Vec<FenceRename> {
         overlap::renamed_fences(&self.rules, &before.rules)
     }
 
@@ -174,7 +180,7 @@ impl Rules for RuleSet {
     }
 }
 
-impl Deref for Rule {
+impl Deref for HttpRule {
     type Target = RuleTerms;
 
     fn deref(&self) -> &RuleTerms {
@@ -182,30 +188,30 @@ impl Deref for Rule {
     }
 }
 
-impl AnyRule for Rule {
-    fn fences(&self) -> impl Iterator<Item = Fenced> {
+impl AnyRule for HttpRule {
+    fn fences(&self) -> impl Iterator<Item = FenceSummary> {
         let fences = self.fences.iter();
-        fences.map(|fence| self.fenced(fence.resource.shape(), fence.format, fence.max_step))
+        fences.map(|fence| self.fence_summary(fence.resource.shape(), fence.format, fence.max_step))
     }
 
-    fn covers(&self, later: &Rule) -> bool {
-        let takes_all_methods = self.methods.is_none() && self.takes_reads();
+    fn covers(&self, later: &HttpRule) -> bool {
+        let takes_all_methods = self.methods.is_none() && self.matches_reads();
         include(self.methods.as_deref(), later.methods.as_deref())
             && (takes_all_methods || self.own_safe_methods() == later.own_safe_methods())
-            && (self.takes_reads() || !later.takes_reads() && (self.passes() || !later.passes_reads()))
-            && self.covers_place(later, &later.conditions.hosts)
+            && (self.matches_reads() || !later.matches_reads() && (self.passes() || !later.passes_reads()))
+            && self.covers_target(later, &later.conditions.hosts)
     }
 
     fn passes(&self) -> bool {
-        self.fences.is_empty() && self.action == Action::Fence
+        self.fences.is_empty() && self.action == RuleAction::Fence
     }
 
-    fn may_meet(&self, other: &Rule) -> bool {
-        self.path.meets(&other.path) && !self.is_folder_of(other) && !other.is_folder_of(self)
+    fn may_meet(&self, other: &HttpRule) -> bool {
+        self.path.may_overlap(&other.path) && !self.is_folder_of(other) && !other.is_folder_of(self)
     }
 
-    fn demands(&self) -> Demands {
-        demands::of(self)
+    fn demands(&self) -> RuleConstraints {
+        index_fields::of(self)
     }
 
     fn captures_like(&self, other: &Self) -> bool {
@@ -217,7 +223,7 @@ impl AnyRule for Rule {
     }
 }
 
-impl Rule {
+impl HttpRule {
     /// How the rule names the resources of a path.
     fn names(&self) -> impl PartialEq {
         let fences = self.fences.iter();
@@ -230,14 +236,14 @@ impl Rule {
 
     /// Whether the rule takes all reads. If it would compare none, a later rule can take them: so if it denies or
     /// passes, or if all of its fences are for second paths, which reads don't have.
-    fn takes_reads(&self) -> bool {
+    fn matches_reads(&self) -> bool {
         self.fences.iter().any(|fence| fence.path_from.is_none())
     }
 
     /// Whether this rule is for a folder above the paths of `inner`, and treats it as `inner` treats these. Then the two
     /// share no path. With `s3`, a request for the folder can fall to either, but that changes nothing.
-    fn is_folder_of(&self, inner: &Rule) -> bool {
-        fn treatment(rule: &Rule) -> impl PartialEq {
+    fn is_folder_of(&self, inner: &HttpRule) -> bool {
+        fn treatment(rule: &HttpRule) -> impl PartialEq {
             (rule.names(), rule.action, rule.mode, rule.missing, &rule.allow)
         }
         let below = inner.path.as_str().strip_prefix(self.path.as_str());
@@ -248,7 +254,7 @@ impl Rule {
     /// Whether the rule reads a header field of this name after it has matched.
     fn reads_header(&self, name: &str) -> bool {
         let is_of_body = BODY_FIELDS.iter().any(|known| known.eq_ignore_ascii_case(name));
-        let is_of_fence = |fence: &FenceRule| {
+        let is_of_fence = |fence: &HttpFence| {
             let path_from = fence.path_from.as_deref();
             fence.token.reads_header(name)
                 || fence.resource.uses_header(name)

@@ -4,46 +4,46 @@
 use std::sync::LazyLock;
 
 use super::claims::deny;
-use super::content::Content;
-use super::find::Taken;
+use super::content::RequestContent;
+use super::find::MatchedRule;
 use super::fit::OVER_LIMIT;
-use super::path::Segments;
-use super::request::{Asked, Request, Tried};
-use super::select::InvalidValue;
+use super::path::PathSegments;
+use super::request::{HeadMatch, HttpRuleInput, RequestView};
+use super::select::InvalidValueError;
 use super::special_fields::SpecialFields;
-use super::{Rule, RuleSet, is_field_name};
+use super::{HttpRule, HttpRules, is_field_name};
 use crate::base::Reason;
-use crate::base::field::{Override, overridden_by};
-use crate::decide::rules::verdict::{Fault, Objection, Worded};
-use crate::decide::rules::{AnyRule, Mode, Scratch};
-use crate::wire::body::{Body, Format, Selector, Value};
+use crate::base::field::{OverrideKind, overridden_by};
+use crate::decide::rules::verdict::{DetailedObjection, ObjectionKind, RuleObjection};
+use crate::decide::rules::{AnyRule, RuleMode, RuleScratch};
+use crate::wire::body::{BodyFormat, BodySelector, BodyValue, LazyBody};
 
-impl RuleSet {
-    /// False if [`RuleSet::take_overrides`] has nothing to do.
+impl HttpRules {
+    /// False if [`HttpRules::apply_overrides`] has nothing to do.
     #[inline]
-    pub(super) fn may_be_overridden(&self, found: Option<&Rule>) -> bool {
+    pub(super) fn may_be_overridden(&self, found: Option<&HttpRule>) -> bool {
         let options = &self.former.http;
-        options.allows_override || options.reads_forms || found.is_some_and(Rule::looks_further)
+        options.allows_override || options.reads_forms || found.is_some_and(HttpRule::needs_more_checks)
     }
 
     /// Adds the claims under the request's other methods. `taken` is the result for its own method.
     #[inline(never)]
-    pub(super) fn take_overrides<'r>(
+    pub(super) fn apply_overrides<'r>(
         &'r self,
-        mut taken: Taken<'r>,
-        asked: &Asked<'_>,
+        mut taken: MatchedRule<'r>,
+        view: &RequestView<'_>,
         special: &SpecialFields<'_>,
-        scratch: &mut Scratch,
-    ) -> Result<Taken<'r>, Objection> {
-        let methods = self.other_methods(taken.rule, asked, scratch);
+        scratch: &mut RuleScratch,
+    ) -> Result<MatchedRule<'r>, RuleObjection> {
+        let methods = self.other_methods(taken.rule, view, scratch);
         taken.write |= methods.is_none();
         for method in methods.unwrap_or_default() {
-            let request = Request {
+            let request = HttpRuleInput {
                 method: &method,
-                ..asked.request
+                ..view.request
             };
-            let (_, other) = self.ask(&request, special, asked.content);
-            let other = self.find_and_take(&other, special, scratch)?;
+            let (_, other) = self.request_view(&request, special, view.content);
+            let other = self.find_and_apply_rule(&other, special, scratch)?;
             taken.write |= other.write;
             if !taken.rule.is_some_and(|rule| rule.enforces() && !rule.passes()) {
                 taken.rule = other.rule.or(taken.rule);
@@ -56,70 +56,86 @@ impl RuleSet {
     /// that only observes. `None` if the gate can't tell which they are.
     fn other_methods(
         &self,
-        found: Option<&Rule>,
-        asked: &Asked<'_>,
-        scratch: &mut Scratch,
+        found: Option<&HttpRule>,
+        view: &RequestView<'_>,
+        scratch: &mut RuleScratch,
     ) -> Option<Vec<String>> {
         let is_allowed = self.former.http.allows_override;
-        let form_rule = self.rule_with_form(found, asked, &scratch.segments);
-        let minding = form_rule.or(found.filter(|rule| rule.spares(asked)));
-        if minding.is_none() && !is_allowed {
+        let form_rule = self.rule_with_form(found, view, &scratch.segments);
+        let objecting_rule = form_rule.or(found.filter(|rule| rule.exempts(view)));
+        if objecting_rule.is_none() && !is_allowed {
             return Some(Vec::new());
         }
-        let methods = read_methods(asked, form_rule);
+        let methods = read_methods(view, form_rule);
         let methods = methods
-            .map_err(|worded| scratch.claims.object_in_words(*worded))
+            .map_err(|detailed| scratch.claims.object_with_detail(*detailed))
             .ok()?;
         if !is_allowed && !methods.is_empty() {
-            scratch.claims.object(refuse_field(IN_FIELD, minding));
+            scratch.claims.object(refuse_field(IN_FIELD, objecting_rule));
         }
         Some(methods)
     }
 
     /// A rule that fits the head, and reads forms or takes a form's POST for a read. For a POST its methods don't count, because `_method` may name one.
-    fn rule_with_form(&self, found: Option<&Rule>, asked: &Asked<'_>, segments: &Segments) -> Option<&Rule> {
+    fn rule_with_form(
+        &self,
+        found: Option<&HttpRule>,
+        view: &RequestView<'_>,
+        segments: &PathSegments,
+    ) -> Option<&HttpRule> {
         if !self.former.http.reads_forms {
             return None;
         }
-        let tried = &self.rules[..found.map_or(self.rules.len(), |rule| rule.index + 1)];
+        let head_match = &self.rules[..found.map_or(self.rules.len(), |rule| rule.index + 1)];
         let is_posted_form =
-            asked.request.method == "POST" && Body::is_labelled_as_form(asked.request.fields);
-        let minds_forms = |rule: &&Rule| rule.reads_form() || is_posted_form && rule.reads_by_post();
-        let fitting = tried.iter().filter(minds_forms).filter(|rule| {
-            let head_fits = match rule.try_on(asked, segments) {
-                Tried::OtherMethod => {
-                    asked.request.method == "POST"
-                        && !rule.conditions.ask(asked, rule.fold_case).is_ruled_out()
+            view.request.method == "POST" && LazyBody::is_labelled_as_form(view.request.fields);
+        let checks_forms = |rule: &&HttpRule| rule.reads_form() || is_posted_form && rule.reads_by_post();
+        let fitting = head_match.iter().filter(checks_forms).filter(|rule| {
+            let head_fits = match rule.match_head(view, segments) {
+                HeadMatch::OtherMethod => {
+                    view.request.method == "POST"
+                        && !rule.conditions.evaluate(view, rule.fold_case).is_ruled_out()
                 }
-                tried => !tried.is_ruled_out(),
+                head_match => !head_match.is_ruled_out(),
             };
-            head_fits && rule.path.misfit(segments, rule.fold_case).is_none()
+            head_fits && rule.path.type_mismatch(segments, rule.fold_case).is_none()
         });
-        fitting.min_by_key(|rule| rule.mode == Mode::Observe)
+        fitting.min_by_key(|rule| rule.mode == RuleMode::Observe)
     }
 }
 
 /// The other methods that the request names, in capitals. The body counts only for a `form_rule`.
-fn read_methods(asked: &Asked<'_>, form_rule: Option<&Rule>) -> Result<Vec<String>, Box<Worded>> {
+fn read_methods(
+    view: &RequestView<'_>,
+    form_rule: Option<&HttpRule>,
+) -> Result<Vec<String>, Box<DetailedObjection>> {
     let unclear = || refuse_field(NO_METHOD, form_rule);
-    let values = match (form_rule, asked.content) {
-        (Some(_), Content::Whole(body)) if body.may_hide_part(FIELD.as_str()) => return Err(unclear().into()),
-        (Some(rule), Content::Unread) => return Err(Objection::new(Fault::NeedsBody, Some(rule)).into()),
-        (Some(rule), Content::OverLimit) => return Err(rule.unreadable(InvalidValue(OVER_LIMIT.into()))),
-        (Some(_), Content::Whole(_)) => asked.select(&FIELD, FIELD.as_str()),
-        (Some(_), Content::Keys(_) | Content::InQuery) | (None, _) => asked.select_in_query(&FIELD, true),
+    let values = match (form_rule, view.content) {
+        (Some(_), RequestContent::Whole(body)) if body.may_hide_part(FIELD.as_str()) => {
+            return Err(unclear().into());
+        }
+        (Some(rule), RequestContent::Unread) => {
+            return Err(RuleObjection::new(ObjectionKind::NeedsBody, Some(rule)).into());
+        }
+        (Some(rule), RequestContent::OverLimit) => {
+            return Err(rule.unreadable(InvalidValueError(OVER_LIMIT.into())));
+        }
+        (Some(_), RequestContent::Whole(_)) => view.select(&FIELD, FIELD.as_str()),
+        (Some(_), RequestContent::Keys(_) | RequestContent::InQuery) | (None, _) => {
+            view.select_in_query(&FIELD, true)
+        }
     };
-    let fields = asked.request.fields.iter();
+    let fields = view.request.fields.iter();
     let in_head = fields
-        .filter(|field| overridden_by(field.name) == Some(Override::Method))
-        .map(|field| Value::Text(String::from_utf8_lossy(field.value)));
+        .filter(|field| overridden_by(field.name) == Some(OverrideKind::Method))
+        .map(|field| BodyValue::Text(String::from_utf8_lossy(field.value)));
     let mut methods = Vec::new();
     for value in values.map_err(|_| unclear())?.into_iter().chain(in_head) {
-        let Value::Text(text) = value else {
+        let BodyValue::Text(text) = value else {
             return Err(unclear().into());
         };
         let method = text.trim().to_ascii_uppercase();
-        if method.is_empty() || method == asked.request.method || methods.contains(&method) {
+        if method.is_empty() || method == view.request.method || methods.contains(&method) {
             continue;
         }
         if !is_field_name(&method) || NEVER_FORWARDED.contains(&&*method) || methods.len() == METHODS_MAX {
@@ -130,18 +146,18 @@ fn read_methods(asked: &Asked<'_>, form_rule: Option<&Rule>) -> Result<Vec<Strin
     Ok(methods)
 }
 
-fn refuse_field(detail: &'static str, rule: Option<&Rule>) -> Objection {
-    let fault = Fault::Invalid(Reason::MethodOverride, detail);
-    Objection::new(fault, rule.map(|rule| &rule.terms))
+fn refuse_field(detail: &'static str, rule: Option<&HttpRule>) -> RuleObjection {
+    let fault = ObjectionKind::Invalid(Reason::MethodOverride, detail);
+    RuleObjection::new(fault, rule.map(|rule| &rule.terms))
 }
 
 /// The objection to a header field that names another method.
-pub(super) fn refuse_header(rule: Option<&Rule>) -> Objection {
+pub(super) fn refuse_header(rule: Option<&HttpRule>) -> RuleObjection {
     deny(Reason::MethodOverride, IN_HEADER, rule)
 }
 
-static FIELD: LazyLock<Selector> =
-    LazyLock::new(|| Selector::parse(Format::Form, "_method").expect("it is the name of a field"));
+static FIELD: LazyLock<BodySelector> =
+    LazyLock::new(|| BodySelector::parse(BodyFormat::Form, "_method").expect("it is the name of a field"));
 
 const METHODS_MAX: usize = 4;
 /// They would open a tunnel, or show the gate's own credentials.

@@ -1,11 +1,11 @@
 //! Where a request has a second path, and how one in a query is read.
 
-use super::Paths;
-use super::path::{self, Segments};
-use super::query::{self, Field, Plus};
+use super::PathStrictness;
+use super::path::{self, PathSegments};
+use super::query::{self, PlusMeaning, QueryField};
 use crate::base::percent;
 
-/// [`super::FenceRule::path_from`], taken apart.
+/// [`super::HttpFence::path_from`], taken apart.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum PathFrom<'a> {
     Header(&'a str),
@@ -38,15 +38,15 @@ impl<'a> PathFrom<'a> {
 pub(super) fn read_query(
     query: &str,
     (prefix, name): (&str, &str),
-    paths: Paths,
-    into: &mut Segments,
+    paths: PathStrictness,
+    into: &mut PathSegments,
 ) -> Result<bool, &'static str> {
     let value = match query::find(query, name) {
-        Field::Absent => return Ok(false),
-        Field::Unclear => return Err(UNCLEAR),
-        Field::Once(value) => value,
+        QueryField::Absent => return Ok(false),
+        QueryField::Unclear => return Err(UNCLEAR),
+        QueryField::Once(value) => value,
     };
-    let text = query::decode(value, Plus::Space).ok_or(NOT_A_PATH)?;
+    let text = query::decode(value, PlusMeaning::Space).ok_or(NOT_A_PATH)?;
     // Hadoop reads `//host/path` as a URL, and `/a,/b` in some fields as a list.
     if !text.starts_with('/') || text.starts_with("//") || text.contains(",/") {
         return Err(NOT_A_PATH);
@@ -58,7 +58,7 @@ pub(super) fn read_query(
     path::read(&segments.join("/"), paths, into).map_err(|_| NOT_A_PATH)?;
     // Backends differ on whether a + is a space, so no rule may look at its segment.
     if let Some((before, _)) = value.split_once('+') {
-        let before = query::decode(before, Plus::Space).ok_or(NOT_A_PATH)?;
+        let before = query::decode(before, PlusMeaning::Space).ok_or(NOT_A_PATH)?;
         let firm = prefix.matches('/').count() + before.matches('/').count() - 1;
         let moved = into.count().saturating_sub(firm);
         into.firm.truncate(firm);

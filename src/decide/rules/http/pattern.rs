@@ -6,55 +6,55 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::added::AddedTerms;
-use super::mixed::Mixed;
-use super::path::{Segments, Tail};
-use super::request::Tried;
-use super::segment::{Segment, same};
+use super::extra_terms::ExtraRuleTerms;
+use super::mixed::MixedSegment;
+use super::path::{PathSegments, PathTail};
+use super::request::HeadMatch;
+use super::segment::{PatternSegment, same};
 use crate::decide::rules::IdType;
-use crate::decide::rules::foreign::{Foreign, Syntax};
-use crate::decide::rules::index::Sketch;
+use crate::decide::rules::foreign_syntax::{ForeignPattern, PatternKind};
+use crate::decide::rules::index::PatternSketch;
 
 /// A path pattern as the configuration writes it.
 #[derive(Clone, Debug)]
-pub struct Pattern {
+pub struct PathPattern {
     text: Box<str>,
-    segments: Box<[Segment]>,
+    segments: Box<[PatternSegment]>,
     /// Whether more segments may follow the last one, because it has `{*rest}`.
     takes_rest: bool,
     /// The captures that have a type.
-    pub(super) typed: Box<[Capture]>,
+    pub(super) typed: Box<[PathCapture]>,
     /// More keys of the pattern's rule.
-    pub(super) added: Option<Arc<AddedTerms>>,
+    pub(super) extra: Option<Arc<ExtraRuleTerms>>,
 }
 
 /// The longest path that Linux knows.
 const TEXT_BYTES_MAX: usize = 4096;
 
-impl Pattern {
+impl PathPattern {
     /// Reads a pattern.
     ///
     /// # Errors
     /// What is wrong, and how to write it.
-    pub fn parse(text: &str) -> Result<Pattern, String> {
+    pub fn parse(text: &str) -> Result<PathPattern, String> {
         if text.len() > TEXT_BYTES_MAX {
             return Err(format!(
                 "a path pattern can have {TEXT_BYTES_MAX} bytes; write {{*rest}} for its end"
             ));
         }
-        Pattern::read(text).map_err(|problem| with_suggestion(text, problem))
+        PathPattern::read(text).map_err(|problem| with_suggestion(text, problem))
     }
 
     /// A warning if an accepted pattern has the syntax of another tool.
     pub(crate) fn warning(text: &str) -> Option<String> {
-        Some(Foreign::read(text, Syntax::Path)?.warning(text, is_valid))
+        Some(ForeignPattern::read(text, PatternKind::Path)?.warning(text, is_valid))
     }
 
-    fn read(text: &str) -> Result<Pattern, String> {
+    fn read(text: &str) -> Result<PathPattern, String> {
         let body = text.strip_prefix('/').ok_or_else(|| {
             format!("the path pattern {text:?} must start with a slash, as in \"/{{bucket}}/{{*key}}\"")
         })?;
-        let (mut segments, mut takes_rest) = (Vec::<Segment>::new(), false);
+        let (mut segments, mut takes_rest) = (Vec::<PatternSegment>::new(), false);
         let mut types = Vec::new();
         let mut parts = body.split('/').peekable();
         if body.is_empty() {
@@ -62,10 +62,10 @@ impl Pattern {
         }
         while let Some(part) = parts.next() {
             let segment;
-            (segment, takes_rest) = Segment::read(part, parts.peek().is_none(), &mut types)?;
+            (segment, takes_rest) = PatternSegment::read(part, parts.peek().is_none(), &mut types)?;
             segments.push(segment);
         }
-        let mut names = segments.iter().flat_map(Segment::names);
+        let mut names = segments.iter().flat_map(PatternSegment::names);
         while let Some(name) = names.next() {
             if names.clone().any(|other| other == name) {
                 return Err(format!(
@@ -73,45 +73,45 @@ impl Pattern {
                 ));
             }
         }
-        let untyped = Pattern {
+        let untyped = PathPattern {
             text: text.into(),
             segments: segments.into(),
             takes_rest,
-            ..Pattern::any()
+            ..PathPattern::any()
         };
         let typed = types.into_iter().filter_map(|(name, id_type)| {
             let id_type = Some(id_type);
-            Some(Capture {
+            Some(PathCapture {
                 id_type,
                 ..untyped.find_capture(name)?
             })
         });
-        Ok(Pattern {
+        Ok(PathPattern {
             typed: typed.collect(),
             ..untyped
         })
     }
 
-    pub(crate) fn with_added(self, added: Option<AddedTerms>) -> Pattern {
-        Pattern {
-            added: added.map(Arc::new),
+    pub(crate) fn with_extra_terms(self, extra: Option<ExtraRuleTerms>) -> PathPattern {
+        PathPattern {
+            extra: extra.map(Arc::new),
             ..self
         }
     }
 
     /// The pattern of a rule without a path: it matches every path.
     #[must_use]
-    pub fn any() -> Pattern {
-        Pattern {
+    pub fn any() -> PathPattern {
+        PathPattern {
             text: "(any path)".into(),
             segments: Box::default(),
             takes_rest: true,
             typed: Box::default(),
-            added: None,
+            extra: None,
         }
     }
 
-    /// Whether this is [`Pattern::any`].
+    /// Whether this is [`PathPattern::any`].
     pub(super) fn is_any(&self) -> bool {
         self.takes_rest && self.segments.is_empty()
     }
@@ -124,15 +124,18 @@ impl Pattern {
 
     /// The names of the captures, in the order of the path.
     pub(crate) fn captures(&self) -> impl Iterator<Item = &str> {
-        self.segments.iter().flat_map(Segment::names).map(|name| &**name)
+        self.segments
+            .iter()
+            .flat_map(PatternSegment::names)
+            .map(|name| &**name)
     }
 
     /// Where a capture stands.
-    pub(super) fn find_capture(&self, name: &str) -> Option<Capture> {
+    pub(super) fn find_capture(&self, name: &str) -> Option<PathCapture> {
         let typed = self.typed.iter().find(|capture| *capture.name == *name);
         self.segments.iter().enumerate().find_map(|(index, segment)| {
             let place = segment.names().iter().position(|known| **known == *name)?;
-            Some(Capture {
+            Some(PathCapture {
                 name: name.into(),
                 segment: index,
                 rest: self.is_rest(index),
@@ -143,13 +146,13 @@ impl Pattern {
     }
 
     /// The segment of the pattern that takes this segment of a path, and no other.
-    pub(super) fn single_segment(&self, index: usize) -> Option<&Segment> {
+    pub(super) fn single_segment(&self, index: usize) -> Option<&PatternSegment> {
         self.segments.get(index).filter(|_| !self.is_rest(index))
     }
 
     /// Whether a path that fits has no needless percent-encoding in the pattern's fixed text. Some routers compare
     /// that text before they decode the path.
-    pub(super) fn is_spelled_plainly(&self, path: &Segments, fold_case: bool) -> bool {
+    pub(super) fn is_spelled_plainly(&self, path: &PathSegments, fold_case: bool) -> bool {
         if path.escaped.is_empty() {
             return true;
         }
@@ -160,14 +163,14 @@ impl Pattern {
         }
         let segment = |index: usize| &masked[path.firm[index].clone()];
         let tail = path.tail.unwrap_or_default();
-        self.fit_segments(path.count(), tail, segment, fold_case) == Tried::Matches
+        self.fit_segments(path.count(), tail, segment, fold_case) == HeadMatch::Matches
     }
 
     /// The fixed segments with which all of its paths begin.
     pub(crate) fn fixed_start(&self) -> String {
         let texts = self.segments.iter().map_while(|segment| match segment {
-            Segment::Literal(text) => Some(&**text),
-            Segment::Capture(_) | Segment::Mixed(_) => None,
+            PatternSegment::Literal(text) => Some(&**text),
+            PatternSegment::Capture(_) | PatternSegment::Mixed(_) => None,
         });
         format!("/{}", texts.collect::<Vec<_>>().join("/"))
     }
@@ -182,7 +185,7 @@ impl Pattern {
         !self
             .segments
             .iter()
-            .all(|segment| matches!(segment, Segment::Capture(_)))
+            .all(|segment| matches!(segment, PatternSegment::Capture(_)))
     }
 
     /// Whether a capture shares its segment with fixed text.
@@ -195,51 +198,54 @@ impl Pattern {
     }
 
     /// The last segment, if it has `{*rest}` and fixed text.
-    fn mixed_rest(&self) -> Option<&Mixed> {
+    fn mixed_rest(&self) -> Option<&MixedSegment> {
         self.segments.last().filter(|_| self.takes_rest)?.mixed()
     }
 
     /// Whether every path that `other` matches is matched by this one too.
-    pub(super) fn covers(&self, other: &Pattern) -> bool {
+    pub(super) fn covers(&self, other: &PathPattern) -> bool {
         self.covers_with(other, false)
     }
 
-    /// [`Pattern::covers`], where this pattern may ignore letter case.
-    pub(super) fn covers_with(&self, other: &Pattern, fold_case: bool) -> bool {
+    /// [`PathPattern::covers`], where this pattern may ignore letter case.
+    pub(super) fn covers_with(&self, other: &PathPattern, fold_case: bool) -> bool {
         let (mine, theirs) = (self.segments.len(), other.segments.len());
         let long_enough = if self.takes_rest {
             theirs >= mine
         } else {
             theirs == mine && !other.takes_rest
         };
-        let covers = |(index, segment): (usize, &Segment)| match segment {
-            Segment::Capture(_) => true,
-            Segment::Literal(mine) => {
-                matches!(&other.segments[index], Segment::Literal(theirs) if same(mine, theirs, fold_case))
+        let covers = |(index, segment): (usize, &PatternSegment)| match segment {
+            PatternSegment::Capture(_) => true,
+            PatternSegment::Literal(mine) => {
+                matches!(&other.segments[index], PatternSegment::Literal(theirs) if same(mine, theirs, fold_case))
             }
-            Segment::Mixed(mixed) => {
+            PatternSegment::Mixed(mixed) => {
                 let end = if self.is_rest(index) { theirs } else { index + 1 };
-                let samples: Vec<_> = other.segments[index..end].iter().map(Segment::sample).collect();
-                mixed.takes(&samples.join("/"), fold_case)
+                let samples: Vec<_> = other.segments[index..end]
+                    .iter()
+                    .map(PatternSegment::sample)
+                    .collect();
+                mixed.matches(&samples.join("/"), fold_case)
             }
         };
         long_enough && self.segments.iter().enumerate().all(covers) && self.covers_types(other)
     }
 
     /// The pattern without its first slash, for the index.
-    pub(super) fn sketch(&self) -> Sketch {
-        let mut sketch = Sketch::default();
+    pub(super) fn sketch(&self) -> PatternSketch {
+        let mut sketch = PatternSketch::default();
         for (index, segment) in self.segments.iter().enumerate() {
             sketch = sketch.text(if index == 0 { "" } else { "/" });
             let capture = if self.is_rest(index) {
-                Sketch::any
+                PatternSketch::any
             } else {
-                Sketch::gap
+                PatternSketch::gap
             };
             sketch = match segment {
-                Segment::Literal(text) => sketch.folded(text),
-                Segment::Capture(_) => capture(sketch),
-                Segment::Mixed(mixed) => capture(sketch.folded(mixed.start())).folded(mixed.end()),
+                PatternSegment::Literal(text) => sketch.folded(text),
+                PatternSegment::Capture(_) => capture(sketch),
+                PatternSegment::Mixed(mixed) => capture(sketch.folded(mixed.start())).folded(mixed.end()),
             };
         }
         match self.segments.is_empty() {
@@ -249,12 +255,12 @@ impl Pattern {
     }
 
     /// Whether some path could match both patterns.
-    pub(super) fn meets(&self, other: &Pattern) -> bool {
-        let meet = |(index, (a, b)): (usize, (&Segment, &Segment))| match self.is_rest(index)
+    pub(super) fn may_overlap(&self, other: &PathPattern) -> bool {
+        let meet = |(index, (a, b)): (usize, (&PatternSegment, &PatternSegment))| match self.is_rest(index)
             || other.is_rest(index)
         {
             true => a.starts_like(b),
-            false => a.meets(b),
+            false => a.may_overlap(b),
         };
         let same_length = self.takes_rest || other.takes_rest || self.segments.len() == other.segments.len();
         let last = self.segments.last().zip(other.segments.last());
@@ -266,7 +272,7 @@ impl Pattern {
     }
 
     /// Compares the pattern with a path.
-    pub(super) fn fit(&self, segments: &Segments, fold_case: bool) -> Tried {
+    pub(super) fn fit(&self, segments: &PathSegments, fold_case: bool) -> HeadMatch {
         let tail = segments.tail.unwrap_or_default();
         self.fit_segments(segments.count(), tail, |i| segments.at(i), fold_case)
     }
@@ -276,23 +282,23 @@ impl Pattern {
     pub(super) fn fit_segments<'p>(
         &self,
         firm: usize,
-        tail: Tail,
+        tail: PathTail,
         at: impl Fn(usize) -> &'p str,
         fold_case: bool,
-    ) -> Tried {
+    ) -> HeadMatch {
         let wanted = self.segments.len();
         let (least, most) = (firm + tail.least, firm + tail.most);
         if most < wanted || (!self.takes_rest && least > wanted) {
-            return Tried::OtherPath;
+            return HeadMatch::OtherPath;
         }
         let mixed_rest = self.mixed_rest();
         let single = wanted - usize::from(mixed_rest.is_some());
         let mut fit = self.fit_each(single.min(firm), &at, fold_case);
         if let Some(mixed) = mixed_rest
-            && fit != Tried::OtherPath
+            && fit != HeadMatch::OtherPath
         {
             match fit_rest(mixed, single..firm, tail, at, fold_case) {
-                Tried::Matches => {}
+                HeadMatch::Matches => {}
                 other => fit = other,
             }
         }
@@ -301,23 +307,23 @@ impl Pattern {
             false => firm == wanted && most == wanted,
         };
         match fit {
-            Tried::OtherPath => fit,
+            HeadMatch::OtherPath => fit,
             _ if is_certain => fit,
-            _ => Tried::Shifted,
+            _ => HeadMatch::Shifted,
         }
     }
 
-    fn fit_each<'p>(&self, count: usize, at: impl Fn(usize) -> &'p str, fold_case: bool) -> Tried {
-        let mut fit = Tried::Matches;
+    fn fit_each<'p>(&self, count: usize, at: impl Fn(usize) -> &'p str, fold_case: bool) -> HeadMatch {
+        let mut fit = HeadMatch::Matches;
         for (i, segment) in self.segments[..count].iter().enumerate() {
             let one = match segment {
-                Segment::Capture(_) => continue,
-                Segment::Literal(literal) => fit_literal(literal, at(i), fold_case),
-                Segment::Mixed(mixed) => mixed.fit(at(i), fold_case),
+                PatternSegment::Capture(_) => continue,
+                PatternSegment::Literal(literal) => fit_literal(literal, at(i), fold_case),
+                PatternSegment::Mixed(mixed) => mixed.fit(at(i), fold_case),
             };
             match one {
-                Tried::Matches => {}
-                Tried::OtherPath => return one,
+                HeadMatch::Matches => {}
+                HeadMatch::OtherPath => return one,
                 _ => fit = one,
             }
         }
@@ -327,18 +333,18 @@ impl Pattern {
 
 /// The place of a capture in its pattern.
 #[derive(Clone, Debug)]
-pub(super) struct Capture {
+pub(super) struct PathCapture {
     pub(super) name: Box<str>,
     /// The index of the segment where it starts.
     pub(super) segment: usize,
     /// Whether it takes all following segments too.
     pub(super) rest: bool,
     /// If it takes only a part of these: their pattern, and its index there.
-    pub(super) inside: Option<(Mixed, usize)>,
+    pub(super) inside: Option<(MixedSegment, usize)>,
     pub(super) id_type: Option<IdType>,
 }
 
-impl Capture {
+impl PathCapture {
     /// Whether it takes its segments whole.
     pub(super) fn is_whole(&self) -> bool {
         self.inside.is_none()
@@ -354,44 +360,44 @@ impl Capture {
 }
 
 #[inline]
-fn fit_literal(literal: &str, found: &str, fold_case: bool) -> Tried {
+fn fit_literal(literal: &str, found: &str, fold_case: bool) -> HeadMatch {
     if same(literal, found, fold_case) {
-        return Tried::Matches;
+        return HeadMatch::Matches;
     }
     match found.split_once(';') {
-        Some((stem, _)) if same(literal, stem, fold_case) => Tried::Parameters,
-        _ => Tried::OtherPath,
+        Some((stem, _)) if same(literal, stem, fold_case) => HeadMatch::Parameters,
+        _ => HeadMatch::OtherPath,
     }
 }
 
 /// Compares `start{*rest}end` with the firm segments from its place on, and the tail after them.
 fn fit_rest<'p>(
-    mixed: &Mixed,
+    mixed: &MixedSegment,
     firm: Range<usize>,
-    tail: Tail,
+    tail: PathTail,
     at: impl Fn(usize) -> &'p str,
     fold_case: bool,
-) -> Tried {
+) -> HeadMatch {
     if firm.is_empty() {
-        return Tried::Shifted;
+        return HeadMatch::Shifted;
     }
     let first = at(firm.start);
     if !mixed.fits_first(first, fold_case) {
-        return Tried::OtherPath;
+        return HeadMatch::OtherPath;
     }
     let fit = match firm.len() {
         1 => mixed.fit(first, fold_case),
         _ => mixed.fit_last(at(firm.end - 1), fold_case),
     };
     // How a path with a tail ends depends on the backend.
-    match tail.most > 0 && (fit == Tried::OtherPath || !mixed.end().is_empty()) {
-        true => Tried::Shifted,
+    match tail.most > 0 && (fit == HeadMatch::OtherPath || !mixed.end().is_empty()) {
+        true => HeadMatch::Shifted,
         false => fit,
     }
 }
 
 fn is_valid(text: &str) -> bool {
-    Pattern::read(text).is_ok()
+    PathPattern::read(text).is_ok()
 }
 
 /// Adds the pattern that was probably meant to the problem of one that is refused.
@@ -426,8 +432,8 @@ fn with_suggestion(text: &str, problem: String) -> String {
             return format!("{problem}, or write {below:?} for all that is below it");
         }
     }
-    match Foreign::read(text, Syntax::Path).and_then(|foreign| foreign.suggestion(is_valid)) {
-        Some(cure) => format!("{problem}; {cure}"),
+    match ForeignPattern::read(text, PatternKind::Path).and_then(|foreign| foreign.suggestion(is_valid)) {
+        Some(hint) => format!("{problem}; {hint}"),
         None => problem,
     }
 }

@@ -6,7 +6,7 @@ use super::path::percent_decoded;
 
 /// The result of looking for a field in a query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Field<'q> {
+pub(super) enum QueryField<'q> {
     /// The query doesn't have the field.
     Absent,
     /// The query has the field once. This is its value, not decoded yet.
@@ -28,7 +28,7 @@ pub(super) enum TextMatch {
 
 /// What a `+` means in a query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Plus {
+pub(super) enum PlusMeaning {
     /// A space, as in forms.
     Space,
     /// A plus sign.
@@ -39,7 +39,7 @@ pub(super) enum Plus {
 
 /// Looks for a field that the backend reads too. If some backends could take another field for it, the result
 /// is unclear.
-pub(super) fn find<'q>(query: &'q str, name: &str) -> Field<'q> {
+pub(super) fn find<'q>(query: &'q str, name: &str) -> QueryField<'q> {
     search(query, |key| match key {
         Some(key) if key == name => TextMatch::Same,
         Some(key) if !same_key(key, name) => TextMatch::Other,
@@ -48,7 +48,7 @@ pub(super) fn find<'q>(query: &'q str, name: &str) -> Field<'q> {
 }
 
 /// Looks for a field that only fencegate reads. Its name must be exactly the same.
-pub(super) fn find_own<'q>(query: &'q str, name: &str) -> Field<'q> {
+pub(super) fn find_own<'q>(query: &'q str, name: &str) -> QueryField<'q> {
     search(query, |key| match key {
         Some(key) if key == name => TextMatch::Same,
         _ => TextMatch::Other,
@@ -59,22 +59,22 @@ pub(super) fn find_own<'q>(query: &'q str, name: &str) -> Field<'q> {
 pub(super) fn all_own<'q>(query: &'q str, name: &str) -> impl Iterator<Item = Cow<'q, str>> {
     query.split('&').filter_map(move |pair| {
         let (key, value) = pair.split_once('=')?;
-        (decode(key, Plus::Space)? == name).then(|| decode(value, Plus::Space))?
+        (decode(key, PlusMeaning::Space)? == name).then(|| decode(value, PlusMeaning::Space))?
     })
 }
 
 /// Looks for the field whose decoded name is `like` the wanted one. The name is `None` if it can't be
 /// decoded.
-fn search<'q>(query: &'q str, like: impl Fn(Option<&str>) -> TextMatch) -> Field<'q> {
-    let mut found = Field::Absent;
+fn search<'q>(query: &'q str, like: impl Fn(Option<&str>) -> TextMatch) -> QueryField<'q> {
+    let mut found = QueryField::Absent;
     for pair in query.split('&') {
         // Some backends take a `;` for an `&`. So a field beside a `;` is unclear.
         for piece in pair.split(';') {
             let (key, value) = piece.split_once('=').unwrap_or((piece, ""));
-            found = match (like(decode(key, Plus::Space).as_deref()), found) {
+            found = match (like(decode(key, PlusMeaning::Space).as_deref()), found) {
                 (TextMatch::Other, found) => found,
-                (TextMatch::Same, Field::Absent) if piece.len() == pair.len() => Field::Once(value),
-                (_, _) => return Field::Unclear,
+                (TextMatch::Same, QueryField::Absent) if piece.len() == pair.len() => QueryField::Once(value),
+                (_, _) => return QueryField::Unclear,
             };
         }
     }
@@ -82,15 +82,15 @@ fn search<'q>(query: &'q str, like: impl Fn(Option<&str>) -> TextMatch) -> Field
 }
 
 /// Percent-decodes a part of a query. `None` if the encoding is bad, or the text is not UTF-8.
-pub(super) fn decode(text: &str, plus: Plus) -> Option<Cow<'_, str>> {
+pub(super) fn decode(text: &str, plus: PlusMeaning) -> Option<Cow<'_, str>> {
     if !text.contains(['%', '+']) {
         return Some(text.into());
     }
     let mut decoded = Vec::with_capacity(text.len());
     for byte in percent_decoded(text) {
         decoded.push(match (byte?, plus) {
-            ((b'+', false), Plus::Space) => b' ',
-            ((b'+', false), Plus::Refused) => return None,
+            ((b'+', false), PlusMeaning::Space) => b' ',
+            ((b'+', false), PlusMeaning::Refused) => return None,
             ((byte, _), _) => byte,
         });
     }
@@ -122,7 +122,7 @@ fn same_plain(a: &str, b: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Field, find, find_own};
+    use super::{QueryField, find, find_own};
 
     #[test]
     fn a_field_is_unclear_if_backends_could_read_the_query_in_different_ways() {
@@ -134,7 +134,7 @@ mod tests {
             ("deleted&undelete&x=delete", None),
             ("a=b;c&d=%zz", None),
         ] {
-            let found = wanted.map_or(Field::Absent, Field::Once);
+            let found = wanted.map_or(QueryField::Absent, QueryField::Once);
             assert_eq!(find(query, "delete"), found, "{query}");
         }
         for query in [
@@ -150,16 +150,16 @@ mod tests {
             "%zz&a",
             "a&%FF",
         ] {
-            assert_eq!(find(query, "delete"), Field::Unclear, "{query}");
+            assert_eq!(find(query, "delete"), QueryField::Unclear, "{query}");
         }
     }
 
     #[test]
     fn a_field_that_only_fencegate_reads_is_found_by_its_exact_name() {
-        assert_eq!(find_own("t=1&T=2&%zz", "t"), Field::Once("1"));
-        assert_eq!(find_own("T=2", "t"), Field::Absent);
+        assert_eq!(find_own("t=1&T=2&%zz", "t"), QueryField::Once("1"));
+        assert_eq!(find_own("T=2", "t"), QueryField::Absent);
         for query in ["t=1&t=1", "t=1&%74=2", "a;t=1", "t=1;a", "t&t"] {
-            assert_eq!(find_own(query, "t"), Field::Unclear, "{query}");
+            assert_eq!(find_own(query, "t"), QueryField::Unclear, "{query}");
         }
     }
 }

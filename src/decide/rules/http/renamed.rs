@@ -6,56 +6,57 @@
 use std::collections::HashMap;
 
 use super::claims::deny;
-use super::content::Content;
-use super::ids::Ids;
-use super::path::{self, Segments};
-use super::request::{Asked, Request};
+use super::content::RequestContent;
+use super::ids::CapturedIds;
+use super::path::{self, PathSegments};
+use super::request::{HttpRuleInput, RequestView};
 use super::special_fields::SpecialFields;
-use super::{Paths, Rule, RuleSet};
+use super::{HttpRule, HttpRules, PathStrictness};
 use crate::base::{Reason, Token};
-use crate::decide::rules::Scratch;
-use crate::decide::rules::verdict::{Fault, FormerClaim, Objection};
+use crate::decide::rules::RuleScratch;
+use crate::decide::rules::verdict::{FormerClaim, ObjectionKind, RuleObjection};
 
-impl RuleSet {
+impl HttpRules {
     /// Adds the earlier names of the request's own path and of its second paths. The scratch has the claims
     /// that `rule` has made.
     pub(super) fn add_former_names(
         &self,
-        rule: &Rule,
-        asked: &Asked<'_>,
-        scratch: &mut Scratch,
-    ) -> Result<(), Objection> {
+        rule: &HttpRule,
+        view: &RequestView<'_>,
+        scratch: &mut RuleScratch,
+    ) -> Result<(), RuleObjection> {
         let ambiguous = |unknown| match unknown {
-            UnknownNames::Ambiguous => deny(Reason::AmbiguousPath, AMBIGUOUS, Some(rule)),
-            UnknownNames::NeedsBody => Objection::new(Fault::NeedsBody, Some(rule)),
+            FormerNamesError::Ambiguous => deny(Reason::AmbiguousPath, AMBIGUOUS, Some(rule)),
+            FormerNamesError::NeedsBody => RuleObjection::new(ObjectionKind::NeedsBody, Some(rule)),
         };
         for earlier in self.former.iter() {
-            let mut then = Vec::new();
-            let named = earlier.name_path(asked, &scratch.segments, None, &mut then);
+            let mut former_claims = Vec::new();
+            let named = earlier.name_path(view, &scratch.segments, None, &mut former_claims);
             named.map_err(ambiguous)?;
             let fields = rule.fences.iter().filter_map(|fence| fence.path_from.as_deref());
-            for field in fields.chain(["destination"]).filter(|_| asked.write) {
-                if let Some(place) = self.read_second_path(asked, field, scratch)? {
-                    let named = earlier.name_path(&place, &scratch.destination, Some(field), &mut then);
+            for field in fields.chain(["destination"]).filter(|_| view.write) {
+                if let Some(second) = self.read_second_path(view, field, scratch)? {
+                    let named =
+                        earlier.name_path(&second, &scratch.destination, Some(field), &mut former_claims);
                     named.map_err(ambiguous)?;
                 }
             }
-            if asked.locks.has_list() {
-                rule.lend_tokens(asked, scratch, &mut then);
+            if view.locks.has_list() {
+                rule.lend_tokens(view, scratch, &mut former_claims);
             }
             scratch
                 .claims
-                .add_former(rule, asked.write, &asked.request.from, &then);
+                .add_former(rule, view.write, &view.request.from, &former_claims);
         }
         let spelled = self.other_spellings(scratch);
         scratch
             .claims
-            .add_former(rule, asked.write, &asked.request.from, &spelled);
+            .add_former(rule, view.write, &view.request.from, &spelled);
         Ok(())
     }
 
     /// Claims for the marks that the ids in the scratch have got before they had a type.
-    fn other_spellings(&self, scratch: &Scratch) -> Vec<FormerClaim> {
+    fn other_spellings(&self, scratch: &RuleScratch) -> Vec<FormerClaim> {
         let spellings = self.former.spellings.read();
         let mut claims = Vec::new();
         for claim in scratch.claims.enforced() {
@@ -76,20 +77,24 @@ impl RuleSet {
     #[cold]
     pub(crate) fn add_names_of_other_s3(
         &self,
-        rule: Option<&Rule>,
-        request: &Request<'_>,
-        scratch: &mut Scratch,
+        rule: Option<&HttpRule>,
+        request: &HttpRuleInput<'_>,
+        scratch: &mut RuleScratch,
     ) {
-        let mut segments = Segments::default();
+        let mut segments = PathSegments::default();
         for earlier in self
             .former
             .iter()
             .filter(|earlier| !earlier.former.reads_like(&self.former))
         {
-            let (path, mut asked) = self.ask(request, &SpecialFields::of(request.fields), Content::Unread);
+            let (path, mut view) = self.request_view(
+                request,
+                &SpecialFields::of(request.fields),
+                RequestContent::Unread,
+            );
             let located = match &earlier.former.s3 {
                 Some(domains) => domains.locate(request.host, path, &mut segments),
-                None => path::read(path, Paths::Lenient, &mut segments)
+                None => path::read(path, PathStrictness::Lenient, &mut segments)
                     .ok()
                     .map(|()| (request.host, false)),
             };
@@ -97,18 +102,23 @@ impl RuleSet {
             let Some((host, is_bucket)) = located else {
                 continue;
             };
-            asked.request.host = host;
-            let mut then = Vec::new();
-            if earlier.name_path(&asked, &segments, None, &mut then).is_err() {
+            view.request.host = host;
+            let mut former_claims = Vec::new();
+            if earlier
+                .name_path(&view, &segments, None, &mut former_claims)
+                .is_err()
+            {
                 continue;
             }
             let has_unread_keys = is_bucket && request.method == "POST" && self.former.s3.is_none();
             let loses_its_fence =
-                asked.write && rule.is_none() && !then.is_empty() && earlier.former.s3.is_some();
+                view.write && rule.is_none() && !former_claims.is_empty() && earlier.former.s3.is_some();
             if has_unread_keys || loses_its_fence {
                 scratch.claims.object(deny(Reason::AmbiguousPath, OTHER_S3, None));
             } else if let Some(rule) = rule.filter(|rule| scratch.claims.wants_former_names(rule)) {
-                scratch.claims.add_former(rule, asked.write, &request.from, &then);
+                scratch
+                    .claims
+                    .add_former(rule, view.write, &request.from, &former_claims);
             }
         }
     }
@@ -116,22 +126,24 @@ impl RuleSet {
     /// Claims the resources of one path. `field` is the header field that has it, if it is a second path.
     fn name_path(
         &self,
-        asked: &Asked<'_>,
-        segments: &Segments,
+        view: &RequestView<'_>,
+        segments: &PathSegments,
         field: Option<&str>,
         claims: &mut Vec<FormerClaim>,
-    ) -> Result<(), UnknownNames> {
-        let found = self.find(asked, segments);
-        let found = match found.map_err(|worded| (worded.objection.fault, worded.objection.rule)) {
+    ) -> Result<(), FormerNamesError> {
+        let found = self.find(view, segments);
+        let found = match found.map_err(|detailed| (detailed.objection.kind, detailed.objection.rule)) {
             Ok(found) => found,
-            Err((Fault::NeedsBody, _)) => return Err(UnknownNames::NeedsBody),
+            Err((ObjectionKind::NeedsBody, _)) => return Err(FormerNamesError::NeedsBody),
             // That rule has refused such a request. The ids that it can read still have their marks under its names.
-            Err((Fault::Invalid(..), Some(index))) if !matches!(asked.content, Content::OverLimit) => {
+            Err((ObjectionKind::Invalid(..), Some(index)))
+                if !matches!(view.content, RequestContent::OverLimit) =>
+            {
                 self.rules.get(index)
             }
             // A listing of S3 can span several of the earlier resources.
-            Err(_) if !asked.write && segments.tail.is_some() => None,
-            Err(_) => return Err(UnknownNames::Ambiguous),
+            Err(_) if !view.write && segments.tail.is_some() => None,
+            Err(_) => return Err(FormerNamesError::Ambiguous),
         };
         let Some(rule) = found.filter(|rule| rule.enforces()) else {
             return Ok(());
@@ -143,16 +155,17 @@ impl RuleSet {
         let fences = fences.filter(|(_, fence)| fence.path_from.as_deref() == field);
         for (index, fence) in fences {
             let template = &fence.resource;
-            let ids = Ids::valid(template.captures(), asked).map_err(|_| UnknownNames::Ambiguous)?;
-            let names = match template.names(&ids, asked, segments, rule.fold_case) {
+            let ids =
+                CapturedIds::valid(template.captures(), view).map_err(|_| FormerNamesError::Ambiguous)?;
+            let names = match template.names(&ids, view, segments, rule.fold_case) {
                 Ok(names) => names,
-                Err((Reason::AmbiguousPath, _)) if asked.write || segments.tail.is_none() => {
-                    return Err(UnknownNames::Ambiguous);
+                Err((Reason::AmbiguousPath, _)) if view.write || segments.tail.is_none() => {
+                    return Err(FormerNamesError::Ambiguous);
                 }
                 // The name needs a field that clients don't have to send any more.
                 Err(_) => continue,
             };
-            let token = fence.token.look(&asked.request).token(fence.format);
+            let token = fence.token.find_token(&view.request).token(fence.format);
             claims.extend(names.into_iter().map(|resource| FormerClaim {
                 resource,
                 token,
@@ -165,11 +178,11 @@ impl RuleSet {
     }
 }
 
-impl Rule {
+impl HttpRule {
     /// Gives the earlier names the tokens that were chosen from a list for the path in the scratch. In a batch, each id
     /// keeps its token. If the ids don't correspond, the lowest token counts for all.
-    fn lend_tokens(&self, asked: &Asked<'_>, scratch: &Scratch, earlier: &mut [FormerClaim]) {
-        let tokens = self.tokens_by_name(asked, scratch).unwrap_or_default();
+    fn lend_tokens(&self, view: &RequestView<'_>, scratch: &RuleScratch, earlier: &mut [FormerClaim]) {
+        let tokens = self.tokens_by_name(view, scratch).unwrap_or_default();
         let lowest = tokens.iter().copied().min().flatten();
         for of_fence in earlier.chunk_by_mut(|one, next| one.fence == next.fence) {
             let corresponds = of_fence.len() == tokens.len();
@@ -180,11 +193,11 @@ impl Rule {
     }
 
     /// The token for each name of the first fence. Other objects of the request can have others.
-    fn tokens_by_name(&self, asked: &Asked<'_>, scratch: &Scratch) -> Option<Vec<Option<Token>>> {
+    fn tokens_by_name(&self, view: &RequestView<'_>, scratch: &RuleScratch) -> Option<Vec<Option<Token>>> {
         let template = &self.fences.first()?.resource;
-        let ids = Ids::of(template.captures(), asked).ok()?;
+        let ids = CapturedIds::of(template.captures(), view).ok()?;
         let names = template
-            .names(&ids, asked, &scratch.segments, self.fold_case)
+            .names(&ids, view, &scratch.segments, self.fold_case)
             .ok()?;
         let chosen: HashMap<_, _> = scratch
             .claims()
@@ -195,7 +208,7 @@ impl Rule {
 }
 
 /// Why nobody can tell the earlier names of a request.
-enum UnknownNames {
+enum FormerNamesError {
     /// It could have had more than one.
     Ambiguous,
     NeedsBody,

@@ -2,12 +2,12 @@
 
 use httparse::Header;
 
-use super::content::Content;
-use crate::decide::rules::{Locks, Sender};
+use super::content::RequestContent;
+use crate::decide::rules::{ClientIdentity, ClientLocks};
 
 /// The parts of a request that rules read.
 #[derive(Clone, Copy, Debug)]
-pub struct Request<'a> {
+pub struct HttpRuleInput<'a> {
     /// The method, as the client sent it.
     pub method: &'a str,
     /// The target in origin form, `path[?query]`, undecoded.
@@ -17,27 +17,27 @@ pub struct Request<'a> {
     /// All header fields, in order.
     pub fields: &'a [Header<'a>],
     /// The client.
-    pub from: Sender<'a>,
+    pub from: ClientIdentity<'a>,
 }
 
 /// A request, and the path for which it is compared with the rules: its own, or its second path (see
 /// `destination.rs`).
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Asked<'a> {
-    pub(super) request: Request<'a>,
+pub(super) struct RequestView<'a> {
+    pub(super) request: HttpRuleInput<'a>,
     /// Whether it is a write under the listener's `safe_methods`.
     pub(super) is_listeners_write: bool,
     /// The same under those of its rule, once that is found.
     pub(super) write: bool,
-    pub(super) content: Content<'a>,
+    pub(super) content: RequestContent<'a>,
     /// The query that follows this path.
     pub(super) query: Option<&'a str>,
-    pub(super) locks: Locks<'a>,
+    pub(super) locks: ClientLocks<'a>,
 }
 
 /// How a rule and a request fit together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Tried {
+pub enum HeadMatch {
     /// The rule takes the request.
     Matches,
     /// The rule is for other paths.
@@ -60,19 +60,21 @@ pub enum Tried {
     Unclear(&'static str),
 }
 
-impl Tried {
+impl HeadMatch {
     /// Whether no backend could take the request for one of the rule's, so that later rules may take it.
     #[must_use]
     pub fn is_ruled_out(self) -> bool {
         match self {
-            Tried::OtherPath
-            | Tried::OtherMethod
-            | Tried::OtherHost
-            | Tried::OtherHeader(_)
-            | Tried::OtherQuery(_) => true,
-            Tried::Matches | Tried::MethodCase | Tried::Parameters | Tried::Shifted | Tried::Unclear(_) => {
-                false
-            }
+            HeadMatch::OtherPath
+            | HeadMatch::OtherMethod
+            | HeadMatch::OtherHost
+            | HeadMatch::OtherHeader(_)
+            | HeadMatch::OtherQuery(_) => true,
+            HeadMatch::Matches
+            | HeadMatch::MethodCase
+            | HeadMatch::Parameters
+            | HeadMatch::Shifted
+            | HeadMatch::Unclear(_) => false,
         }
     }
 }

@@ -3,28 +3,28 @@
 use std::borrow::Cow;
 use std::slice;
 
-use super::mixed::Mixed;
+use super::mixed::MixedSegment;
 use crate::decide::rules::IdType;
 use crate::decide::rules::fold::{folded, folds_to_same};
-use crate::decide::rules::pieces::{no_border, quoted};
+use crate::decide::rules::template_syntax::{adjacent_captures_error, quoted};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Segment {
+pub(super) enum PatternSegment {
     Literal(Box<str>),
     /// Any segment. The name is for templates.
     Capture(Box<str>),
     /// Fixed text and captures.
-    Mixed(Box<Mixed>),
+    Mixed(Box<MixedSegment>),
 }
 
-impl Segment {
+impl PatternSegment {
     /// Reads the text between two slashes, and adds its captures with a type to `types`. Also returns whether it has
     /// `{*rest}`.
     pub(super) fn read<'p>(
         part: &'p str,
         is_last: bool,
         types: &mut Vec<(&'p str, IdType)>,
-    ) -> Result<(Segment, bool), String> {
+    ) -> Result<(PatternSegment, bool), String> {
         if part.is_empty() && is_last {
             return Err(
                 "a trailing slash is ignored when paths are matched; leave it out of the pattern".into(),
@@ -44,11 +44,11 @@ impl Segment {
             Some(name) if names.len() > 1 => Err(format!(
                 "{{{name}}} takes the rest of the path, so its segment can have no other capture"
             )),
-            _ => Ok((Segment::of(texts, &names)?, rest.is_some())),
+            _ => Ok((PatternSegment::of(texts, &names)?, rest.is_some())),
         }
     }
 
-    fn of(mut texts: Vec<String>, names: &[&str]) -> Result<Segment, String> {
+    fn of(mut texts: Vec<String>, names: &[&str]) -> Result<PatternSegment, String> {
         let mut names: Vec<Box<str>> = names
             .iter()
             .map(|name| name.trim_start_matches('*').into())
@@ -56,59 +56,59 @@ impl Segment {
         if names.is_empty() && matches!(&*texts[0], "" | "." | "..") {
             Err("empty segments, . and .. are refused in paths, so no pattern can have them".into())
         } else if names.is_empty() {
-            Ok(Segment::Literal(texts.remove(0).into()))
+            Ok(PatternSegment::Literal(texts.remove(0).into()))
         } else if texts.iter().all(String::is_empty) {
-            Ok(Segment::Capture(names.remove(0)))
+            Ok(PatternSegment::Capture(names.remove(0)))
         } else if texts.iter().any(|text| text.contains(';')) {
             Err("some stores cut a segment at a ;, so it can't stand beside a capture; capture the whole segment".into())
         } else {
-            Ok(Segment::Mixed(Box::new(Mixed::new(texts, names))))
+            Ok(PatternSegment::Mixed(Box::new(MixedSegment::new(texts, names))))
         }
     }
 
     /// The names of its captures.
     pub(super) fn names(&self) -> &[Box<str>] {
         match self {
-            Segment::Literal(_) => &[],
-            Segment::Capture(name) => slice::from_ref(name),
-            Segment::Mixed(mixed) => &mixed.names,
+            PatternSegment::Literal(_) => &[],
+            PatternSegment::Capture(name) => slice::from_ref(name),
+            PatternSegment::Mixed(mixed) => &mixed.names,
         }
     }
 
-    pub(super) fn mixed(&self) -> Option<&Mixed> {
+    pub(super) fn mixed(&self) -> Option<&MixedSegment> {
         match self {
-            Segment::Mixed(mixed) => Some(mixed),
-            Segment::Literal(_) | Segment::Capture(_) => None,
+            PatternSegment::Mixed(mixed) => Some(mixed),
+            PatternSegment::Literal(_) | PatternSegment::Capture(_) => None,
         }
     }
 
-    /// See [`Mixed::sample`].
+    /// See [`MixedSegment::sample`].
     pub(super) fn sample(&self) -> Cow<'_, str> {
         match self {
-            Segment::Literal(text) => Cow::Borrowed(text),
-            Segment::Capture(_) => "\0".into(),
-            Segment::Mixed(mixed) => mixed.sample().into(),
+            PatternSegment::Literal(text) => Cow::Borrowed(text),
+            PatternSegment::Capture(_) => "\0".into(),
+            PatternSegment::Mixed(mixed) => mixed.sample().into(),
         }
     }
 
     /// Whether some segment could fit both, in any letter case.
-    pub(super) fn meets(&self, other: &Segment) -> bool {
+    pub(super) fn may_overlap(&self, other: &PatternSegment) -> bool {
         match (self, other) {
-            (Segment::Literal(a), Segment::Literal(b)) => folds_to_same(a, b),
-            (Segment::Literal(text), Segment::Mixed(mixed))
-            | (Segment::Mixed(mixed), Segment::Literal(text)) => mixed.takes(text, true),
+            (PatternSegment::Literal(a), PatternSegment::Literal(b)) => folds_to_same(a, b),
+            (PatternSegment::Literal(text), PatternSegment::Mixed(mixed))
+            | (PatternSegment::Mixed(mixed), PatternSegment::Literal(text)) => mixed.matches(text, true),
             _ => self.starts_like(other) && self.ends_like(other),
         }
     }
 
     /// Whether some segment could start as both do, in any letter case.
-    pub(super) fn starts_like(&self, other: &Segment) -> bool {
+    pub(super) fn starts_like(&self, other: &PatternSegment) -> bool {
         let mut pairs = folded(self.outer_texts().0).zip(folded(other.outer_texts().0));
         pairs.all(|(a, b)| a == b)
     }
 
     /// Whether some segment could end as both do, in any letter case.
-    pub(super) fn ends_like(&self, other: &Segment) -> bool {
+    pub(super) fn ends_like(&self, other: &PatternSegment) -> bool {
         let backwards = |text| folded(text).rev();
         let mut pairs = backwards(self.outer_texts().1).zip(backwards(other.outer_texts().1));
         pairs.all(|(a, b)| a == b)
@@ -117,9 +117,9 @@ impl Segment {
     /// The fixed texts at its start and at its end.
     fn outer_texts(&self) -> (&str, &str) {
         match self {
-            Segment::Literal(text) => (text, text),
-            Segment::Capture(_) => ("", ""),
-            Segment::Mixed(mixed) => (mixed.start(), mixed.end()),
+            PatternSegment::Literal(text) => (text, text),
+            PatternSegment::Capture(_) => ("", ""),
+            PatternSegment::Mixed(mixed) => (mixed.start(), mixed.end()),
         }
     }
 }
@@ -148,7 +148,7 @@ fn split<'p>(
             types.extend(id_type.map(|id_type| (name, id_type)));
             check_capture_name(name.strip_prefix('*').unwrap_or(name))?;
             if let Some(first) = names.last().filter(|_| last.is_empty()) {
-                return Err(no_border(first, name));
+                return Err(adjacent_captures_error(first, name));
             }
             names.push(name);
             texts.push(String::new());

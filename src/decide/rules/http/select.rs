@@ -1,23 +1,23 @@
 //! Runs a selector on a request's body and query, and words what is wrong with them.
 
-use super::content::Content;
+use super::content::RequestContent;
 use super::query;
-use super::request::Asked;
-use crate::wire::body::{Body, Format, Selector, Value};
+use super::request::RequestView;
+use crate::wire::body::{BodyFormat, BodySelector, BodyValue, LazyBody};
 
 /// Why a rule can't take a value from a request, in words for the client.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct InvalidValue(pub(super) String);
+pub(super) struct InvalidValueError(pub(super) String);
 
-impl InvalidValue {
-    fn in_source(selector: &Selector, cause: impl std::fmt::Display) -> InvalidValue {
-        InvalidValue(format!("{} can't be read: {cause}", source_name(selector)))
+impl InvalidValueError {
+    fn in_source(selector: &BodySelector, cause: impl std::fmt::Display) -> InvalidValueError {
+        InvalidValueError(format!("{} can't be read: {cause}", source_name(selector)))
     }
 }
 
 /// Fails unless one of these formats reads the body.
-pub(super) fn check_readable(body: &Body<'_>, formats: &[Format]) -> Result<(), InvalidValue> {
+pub(super) fn check_readable(body: &LazyBody<'_>, formats: &[BodyFormat]) -> Result<(), InvalidValueError> {
     let mut causes = Vec::new();
     for format in formats {
         match body.read_as(*format) {
@@ -27,27 +27,31 @@ pub(super) fn check_readable(body: &Body<'_>, formats: &[Format]) -> Result<(), 
     }
     let causes = causes.join("; and ");
     let hint = match formats {
-        [Format::Form] => "; if the rule's fields are only in the URL, write query in place of form",
+        [BodyFormat::Form] => "; if the rule's fields are only in the URL, write query in place of form",
         _ => "",
     };
-    Err(InvalidValue(format!(
+    Err(InvalidValueError(format!(
         "the rule can't read the body {causes}{hint}"
     )))
 }
 
-impl<'a> Asked<'a> {
+impl<'a> RequestView<'a> {
     /// The values that a selector finds. A form includes the query. `stand_in` is the query field that has the values
     /// in a claim.
-    pub(super) fn select(&self, selector: &Selector, stand_in: &str) -> Result<Vec<Value<'a>>, InvalidValue> {
-        let is_form = selector.format() == Format::Form;
+    pub(super) fn select(
+        &self,
+        selector: &BodySelector,
+        stand_in: &str,
+    ) -> Result<Vec<BodyValue<'a>>, InvalidValueError> {
+        let is_form = selector.format() == BodyFormat::Form;
         let mut values = match self.content {
-            Content::Whole(body) => body
+            RequestContent::Whole(body) => body
                 .select(selector)
-                .map_err(|cause| InvalidValue::in_source(selector, cause))?,
-            Content::InQuery => query::all_own(self.query.unwrap_or_default(), stand_in)
-                .map(Value::Text)
+                .map_err(|cause| InvalidValueError::in_source(selector, cause))?,
+            RequestContent::InQuery => query::all_own(self.query.unwrap_or_default(), stand_in)
+                .map(BodyValue::Text)
                 .collect(),
-            Content::Keys(_) | Content::Unread | Content::OverLimit => Vec::new(),
+            RequestContent::Keys(_) | RequestContent::Unread | RequestContent::OverLimit => Vec::new(),
         };
         if is_form {
             values.extend(self.select_in_query(selector, true)?);
@@ -57,15 +61,15 @@ impl<'a> Asked<'a> {
 
     pub(super) fn select_in_query(
         &self,
-        selector: &Selector,
+        selector: &BodySelector,
         plus_is_space: bool,
-    ) -> Result<Vec<Value<'a>>, InvalidValue> {
+    ) -> Result<Vec<BodyValue<'a>>, InvalidValueError> {
         let Some(query) = self.query else {
             return Ok(Vec::new());
         };
         let values = selector.in_query(query, plus_is_space);
         values.map_err(|cause| {
-            InvalidValue(format!(
+            InvalidValueError(format!(
                 "the query field {} can't be read: {cause}",
                 selector.as_str()
             ))
@@ -74,7 +78,7 @@ impl<'a> Asked<'a> {
 }
 
 /// A selector as messages name it: `json $.id`.
-pub(super) fn source_name(selector: &Selector) -> String {
+pub(super) fn source_name(selector: &BodySelector) -> String {
     format!("{} {}", selector.format().word(), selector.as_str())
 }
 

@@ -5,22 +5,22 @@ use std::borrow::Cow;
 
 use httparse::Header;
 
-use super::query::{self, Field, Plus};
-use super::request::{Request, split_target};
-use crate::decide::rules::sent::{Sent, TokenPattern, only};
+use super::query::{self, PlusMeaning, QueryField};
+use super::request::{HttpRuleInput, split_target};
+use crate::decide::rules::raw_token::{RawToken, TokenPattern, only};
 
 /// Where the token of a fence comes from.
 #[derive(Clone, Debug)]
 pub struct TokenSource {
     /// The field or cookie with the token.
-    pub carrier: Carrier,
+    pub carrier: HttpTokenCarrier,
     /// Finds the token in a longer value; `None` if the whole value is the token.
     pub pattern: Option<TokenPattern>,
 }
 
 /// The field or cookie with a token.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum Carrier {
+pub enum HttpTokenCarrier {
     /// A header field with one of these names. There is at least one name.
     Header(Box<[Box<str>]>),
     /// A query field.
@@ -34,27 +34,27 @@ impl TokenSource {
     #[must_use]
     pub fn header(name: &str) -> TokenSource {
         TokenSource {
-            carrier: Carrier::Header([name.into()].into()),
+            carrier: HttpTokenCarrier::Header([name.into()].into()),
             pattern: None,
         }
     }
 
     /// Finds the token of a request.
     #[must_use]
-    pub fn look<'a>(&self, request: &Request<'a>) -> Sent<'a> {
+    pub fn find_token<'a>(&self, request: &HttpRuleInput<'a>) -> RawToken<'a> {
         let found = match &self.carrier {
-            Carrier::Header(_) => {
+            HttpTokenCarrier::Header(_) => {
                 let fields = request
                     .fields
                     .iter()
                     .filter(|field| self.reads_header(field.name));
                 only(fields.map(|field| field.value))
             }
-            Carrier::Query(name) => in_query(split_target(request.target).1.unwrap_or(""), name),
-            Carrier::Cookie(name) => only(cookies(request.fields, name)),
+            HttpTokenCarrier::Query(name) => in_query(split_target(request.target).1.unwrap_or(""), name),
+            HttpTokenCarrier::Cookie(name) => only(cookies(request.fields, name)),
         };
         match (&self.pattern, found) {
-            (Some(pattern), Sent::One(value)) => pattern.take(value),
+            (Some(pattern), RawToken::One(value)) => pattern.find_in(value),
             (_, found) => found,
         }
     }
@@ -63,21 +63,21 @@ impl TokenSource {
     #[must_use]
     pub fn reads_header(&self, name: &str) -> bool {
         match &self.carrier {
-            Carrier::Header(names) => names.iter().any(|known| is_same_name(known, name)),
-            Carrier::Cookie(_) => name.eq_ignore_ascii_case("cookie"),
-            Carrier::Query(_) => false,
+            HttpTokenCarrier::Header(names) => names.iter().any(|known| is_same_name(known, name)),
+            HttpTokenCarrier::Cookie(_) => name.eq_ignore_ascii_case("cookie"),
+            HttpTokenCarrier::Query(_) => false,
         }
     }
 }
 
-fn in_query<'a>(query: &'a str, name: &str) -> Sent<'a> {
+fn in_query<'a>(query: &'a str, name: &str) -> RawToken<'a> {
     match query::find_own(query, name) {
-        Field::Absent => Sent::Nothing,
-        Field::Unclear => Sent::Odd("the token was sent twice in the query, or has a ; beside it"),
-        Field::Once(text) => match query::decode(text, Plus::Refused) {
-            Some(Cow::Borrowed(text)) => Sent::One(text.as_bytes().into()),
-            Some(Cow::Owned(text)) => Sent::One(text.into_bytes().into()),
-            None => Sent::Odd("the token in the query has a bad encoding"),
+        QueryField::Absent => RawToken::Nothing,
+        QueryField::Unclear => RawToken::Odd("the token was sent twice in the query, or has a ; beside it"),
+        QueryField::Once(text) => match query::decode(text, PlusMeaning::Refused) {
+            Some(Cow::Borrowed(text)) => RawToken::One(text.as_bytes().into()),
+            Some(Cow::Owned(text)) => RawToken::One(text.into_bytes().into()),
+            None => RawToken::Odd("the token in the query has a bad encoding"),
         },
     }
 }

@@ -2,8 +2,8 @@
 
 use httparse::Header;
 
-use crate::base::field::{Override, is_named, overridden_by};
-use crate::decide::rules::FieldValue;
+use crate::base::field::{OverrideKind, is_named, overridden_by};
+use crate::decide::rules::RawFieldValue;
 
 pub(super) const LOCK: &str = "fencing-lock";
 pub(super) const TOKENS: &str = "fencing-tokens";
@@ -18,9 +18,9 @@ pub(super) struct SpecialFields<'a> {
     pub(super) connection: bool,
     pub(super) destination: bool,
     /// The name of the token's lock.
-    pub(super) lock: FieldValue<'a>,
+    pub(super) lock: RawFieldValue<'a>,
     /// The tokens of several locks.
-    pub(super) tokens: FieldValue<'a>,
+    pub(super) tokens: RawFieldValue<'a>,
 }
 
 impl<'a> SpecialFields<'a> {
@@ -34,8 +34,8 @@ impl<'a> SpecialFields<'a> {
                 12 if is_named(field.name, b"fencing-lock") => found.lock.add(field.value),
                 14 if is_named(field.name, b"fencing-tokens") => found.tokens.add(field.value),
                 _ => match overridden_by(field.name) {
-                    Some(Override::Method) => found.method_override = true,
-                    Some(Override::Path) => found.path_override = true,
+                    Some(OverrideKind::Method) => found.method_override = true,
+                    Some(OverrideKind::Path) => found.path_override = true,
                     None => {}
                 },
             }

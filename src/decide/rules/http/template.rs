@@ -10,29 +10,29 @@
 use std::borrow::Cow;
 
 use super::capture::NamedCapture;
-use super::field_value::{Unnamed, ambiguous, bad, header_value, host, query_value};
-use super::ids::{Combination, Ids};
-use super::path::Segments;
-use super::pattern::{Capture, Pattern};
-use super::query::Plus;
-use super::request::Asked;
+use super::field_value::{NamingError, ambiguous, bad, header_value, host, query_value};
+use super::ids::{CapturedIds, IdCombination};
+use super::path::PathSegments;
+use super::pattern::{PathCapture, PathPattern};
+use super::query::PlusMeaning;
+use super::request::RequestView;
 use crate::decide::rules::fold::fold;
-use crate::decide::rules::pieces::{Piece, list_captures, split};
-use crate::decide::rules::shape::{Shape, ShapePart};
+use crate::decide::rules::shape::{NameShape, ShapePart};
+use crate::decide::rules::template_syntax::{TemplatePiece, list_captures, split};
 
 /// How a rule names its resource.
 #[derive(Clone, Debug)]
-pub struct Template {
+pub struct ResourceTemplate {
     text: Box<str>,
-    parts: Box<[Part]>,
+    parts: Box<[TemplatePart]>,
     /// Those of the rule's named captures that it uses.
     captures: Box<[NamedCapture]>,
 }
 
 #[derive(Clone, Debug)]
-enum Part {
+enum TemplatePart {
     Text(Box<str>),
-    Capture(Capture),
+    Capture(PathCapture),
     /// The named capture with this index.
     Named(usize),
     Host,
@@ -40,35 +40,37 @@ enum Part {
     Query(Box<str>),
 }
 
-impl Template {
+impl ResourceTemplate {
     /// Reads a template for the captures of `pattern`.
     ///
     /// # Errors
     /// What is wrong, and how to write it.
-    pub fn parse(text: &str, pattern: &Pattern) -> Result<Template, String> {
-        Template::parse_with(text, pattern, &[])
+    pub fn parse(text: &str, pattern: &PathPattern) -> Result<ResourceTemplate, String> {
+        ResourceTemplate::parse_with(text, pattern, &[])
     }
 
     /// The same for a rule with named captures.
     pub(crate) fn parse_with(
         text: &str,
-        pattern: &Pattern,
+        pattern: &PathPattern,
         named: &[NamedCapture],
-    ) -> Result<Template, String> {
+    ) -> Result<ResourceTemplate, String> {
         let pieces = split(text)?;
         let is_used = |capture: &&NamedCapture| {
             let mut pieces = pieces.iter();
-            pieces.any(|piece| matches!(piece, Piece::Hole(name) if **name == *capture.name))
+            pieces.any(|piece| matches!(piece, TemplatePiece::Placeholder(name) if **name == *capture.name))
         };
         let captures: Box<[_]> = named.iter().filter(is_used).cloned().collect();
         let parts = pieces.iter().map(|piece| match *piece {
-            Piece::Text(text) => Ok(Part::Text(text.into())),
-            Piece::Hole(name) => match captures.iter().position(|capture| *capture.name == *name) {
-                Some(index) => Ok(Part::Named(index)),
-                None => read_source(name, pattern),
-            },
+            TemplatePiece::Text(text) => Ok(TemplatePart::Text(text.into())),
+            TemplatePiece::Placeholder(name) => {
+                match captures.iter().position(|capture| *capture.name == *name) {
+                    Some(index) => Ok(TemplatePart::Named(index)),
+                    None => read_source(name, pattern),
+                }
+            }
         });
-        Ok(Template {
+        Ok(ResourceTemplate {
             text: text.into(),
             parts: parts.collect::<Result<_, _>>()?,
             captures,
@@ -82,7 +84,7 @@ impl Template {
 
     /// Whether the request's host is a part of the name.
     pub(crate) fn has_host(&self) -> bool {
-        self.parts.iter().any(|part| matches!(part, Part::Host))
+        self.parts.iter().any(|part| matches!(part, TemplatePart::Host))
     }
 
     /// The template as written.
@@ -93,16 +95,19 @@ impl Template {
 
     /// The names that the template can give.
     #[must_use]
-    pub fn shape(&self) -> Shape {
+    pub fn shape(&self) -> NameShape {
         let parts = self.parts.iter().map(|part| match part {
-            Part::Text(text) => ShapePart::Text(text.clone()),
-            Part::Capture(Capture { rest: false, .. }) | Part::Host => ShapePart::Segment,
-            Part::Named(index) if self.captures[*index].id_type.is_some() => ShapePart::Segment,
-            Part::Capture(_) | Part::Named(_) | Part::Header(_) | Part::Query(_) => ShapePart::Any,
+            TemplatePart::Text(text) => ShapePart::Text(text.clone()),
+            TemplatePart::Capture(PathCapture { rest: false, .. }) | TemplatePart::Host => ShapePart::Segment,
+            TemplatePart::Named(index) if self.captures[*index].id_type.is_some() => ShapePart::Segment,
+            TemplatePart::Capture(_)
+            | TemplatePart::Named(_)
+            | TemplatePart::Header(_)
+            | TemplatePart::Query(_) => ShapePart::Any,
         });
-        let mut shape = Shape::new(&self.text, parts);
+        let mut shape = NameShape::new(&self.text, parts);
         let in_path = self.parts.iter().filter_map(|part| match part {
-            Part::Capture(capture) => Some((&capture.name, capture.id_type)),
+            TemplatePart::Capture(capture) => Some((&capture.name, capture.id_type)),
             _ => None,
         });
         let named = self
@@ -124,7 +129,7 @@ impl Template {
     /// The header fields whose values are parts of the resource's name.
     pub(super) fn headers(&self) -> impl Iterator<Item = &str> {
         let own = self.parts.iter().filter_map(|part| match part {
-            Part::Header(header) => Some(&**header),
+            TemplatePart::Header(header) => Some(&**header),
             _ => None,
         });
         own.chain(self.captures.iter().flat_map(NamedCapture::headers))
@@ -132,34 +137,37 @@ impl Template {
 
     /// Whether so many segments of a path give the whole name.
     pub(super) fn needs_only(&self, segments: usize) -> bool {
-        let reads_further = |part: &Part| matches!(part, Part::Capture(capture) if capture.rest || capture.segment >= segments);
+        let reads_further = |part: &TemplatePart| matches!(part, TemplatePart::Capture(capture) if capture.rest || capture.segment >= segments);
         !self.parts.iter().any(reads_further)
     }
 
     /// Each way to read a `+` in the query that can give another name.
     #[inline]
-    pub(super) fn plus_readings(&self, asked: &Asked<'_>) -> &'static [Plus] {
-        let has_two = asked.query.is_some_and(|query| query.contains('+'))
-            && self.parts.iter().any(|part| matches!(part, Part::Query(_)));
+    pub(super) fn plus_readings(&self, view: &RequestView<'_>) -> &'static [PlusMeaning] {
+        let has_two = view.query.is_some_and(|query| query.contains('+'))
+            && self
+                .parts
+                .iter()
+                .any(|part| matches!(part, TemplatePart::Query(_)));
         match has_two {
-            true => &[Plus::Space, Plus::Itself],
-            false => &[Plus::Space],
+            true => &[PlusMeaning::Space, PlusMeaning::Itself],
+            false => &[PlusMeaning::Space],
         }
     }
 
     /// All names that the request has. Each allocates, so this is not for a request's usual way.
     pub(super) fn names(
         &self,
-        ids: &Ids<'_>,
-        asked: &Asked<'_>,
-        segments: &Segments,
+        ids: &CapturedIds<'_>,
+        view: &RequestView<'_>,
+        segments: &PathSegments,
         fold_case: bool,
-    ) -> Result<Vec<String>, Unnamed> {
+    ) -> Result<Vec<String>, NamingError> {
         let mut names = Vec::new();
         for ids in ids.combinations() {
-            for plus in self.plus_readings(asked) {
+            for plus in self.plus_readings(view) {
                 let mut name = String::new();
-                self.fill(asked, (segments, ids, *plus), fold_case, &mut name)?;
+                self.fill(view, (segments, ids, *plus), fold_case, &mut name)?;
                 names.push(name);
             }
         }
@@ -169,28 +177,30 @@ impl Template {
     /// Appends the resource's name to `into`. After an error, `into` can have a part of the name.
     pub(super) fn fill(
         &self,
-        asked: &Asked<'_>,
-        (segments, ids, plus): (&Segments, Combination<'_>, Plus),
+        view: &RequestView<'_>,
+        (segments, ids, plus): (&PathSegments, IdCombination<'_>, PlusMeaning),
         fold_case: bool,
         into: &mut String,
-    ) -> Result<(), Unnamed> {
+    ) -> Result<(), NamingError> {
         let start = into.len();
-        let fields = asked.request.fields;
+        let fields = view.request.fields;
         for part in &self.parts {
             match part {
-                Part::Text(text) => into.push_str(text),
-                Part::Capture(capture) if capture.id_type.is_some() => {
+                TemplatePart::Text(text) => into.push_str(text),
+                TemplatePart::Capture(capture) if capture.id_type.is_some() => {
                     let id = capture.id_in(segments_of(capture, segments)?, fold_case);
                     into.push_str(&id.ok_or(bad("a segment that names the resource has another type"))?);
                 }
-                Part::Capture(capture) if capture.is_whole() => {
+                TemplatePart::Capture(capture) if capture.is_whole() => {
                     into.push_str(segments_of(capture, segments)?)
                 }
-                Part::Capture(capture) => into.push_str(&part_of(capture, segments, fold_case)?),
-                Part::Named(index) => into.push_str(ids.id(*index).ok_or(bad("an id is missing"))?),
-                Part::Host => host(asked.request.host, fields)?.push(into),
-                Part::Header(name) => into.push_str(header_value(fields, name)?),
-                Part::Query(name) => into.push_str(&query_value(asked.query.unwrap_or(""), name, plus)?),
+                TemplatePart::Capture(capture) => into.push_str(&part_of(capture, segments, fold_case)?),
+                TemplatePart::Named(index) => into.push_str(ids.id(*index).ok_or(bad("an id is missing"))?),
+                TemplatePart::Host => host(view.request.host, fields)?.push(into),
+                TemplatePart::Header(name) => into.push_str(header_value(fields, name)?),
+                TemplatePart::Query(name) => {
+                    into.push_str(&query_value(view.query.unwrap_or(""), name, plus)?)
+                }
             }
         }
         if fold_case {
@@ -204,9 +214,9 @@ impl Template {
     }
 }
 
-fn read_source(name: &str, pattern: &Pattern) -> Result<Part, String> {
+fn read_source(name: &str, pattern: &PathPattern) -> Result<TemplatePart, String> {
     if name == "host" {
-        return Ok(Part::Host);
+        return Ok(TemplatePart::Host);
     }
     if let Some(header) = name.strip_prefix("header.") {
         if !is_field_name(header) {
@@ -215,13 +225,13 @@ fn read_source(name: &str, pattern: &Pattern) -> Result<Part, String> {
         if header.eq_ignore_ascii_case("host") {
             return Err("for the host, write {host}, without header.".into());
         }
-        return Ok(Part::Header(header.into()));
+        return Ok(TemplatePart::Header(header.into()));
     }
     if let Some(query) = name.strip_prefix("query.") {
         if query.is_empty() {
             return Err("{query.} lacks the name of a query field, as in {query.bucket}".into());
         }
-        return Ok(Part::Query(query.into()));
+        return Ok(TemplatePart::Query(query.into()));
     }
     if let Some((name, _)) = name
         .split_once(':')
@@ -233,7 +243,7 @@ fn read_source(name: &str, pattern: &Pattern) -> Result<Part, String> {
     }
     let plain = name.strip_prefix('*').unwrap_or(name);
     match pattern.find_capture(plain) {
-        Some(capture) => Ok(Part::Capture(capture)),
+        Some(capture) => Ok(TemplatePart::Capture(capture)),
         None => Err(format!(
             "{{{name}}} is not in the rule's path: {}; {{host}}, {{header.NAME}} and {{query.NAME}} may also be used, and the names under the rule's key captures",
             list_captures(pattern.as_str(), pattern.captures())
@@ -252,7 +262,11 @@ pub fn is_field_name(name: &str) -> bool {
 
 /// What a capture takes of a segment that it shares with fixed text. Like a whole segment, it can't be `.` or
 /// `..`: backends and lock services make paths of such parts.
-fn part_of<'s>(capture: &Capture, segments: &'s Segments, fold_case: bool) -> Result<Cow<'s, str>, Unnamed> {
+fn part_of<'s>(
+    capture: &PathCapture,
+    segments: &'s PathSegments,
+    fold_case: bool,
+) -> Result<Cow<'s, str>, NamingError> {
     let is_odd = |part: &str| matches!(part, "" | "." | "..");
     let text = capture.cut(segments_of(capture, segments)?, fold_case);
     text.filter(|text| !text.split('/').any(is_odd)).ok_or(ambiguous(
@@ -261,7 +275,10 @@ fn part_of<'s>(capture: &Capture, segments: &'s Segments, fold_case: bool) -> Re
 }
 
 /// The segments that a capture stands in.
-pub(super) fn segments_of<'s>(capture: &Capture, segments: &'s Segments) -> Result<&'s str, Unnamed> {
+pub(super) fn segments_of<'s>(
+    capture: &PathCapture,
+    segments: &'s PathSegments,
+) -> Result<&'s str, NamingError> {
     let segment = capture.segment;
     let text = match (capture.rest, segments.tail) {
         (false, _) => segments.at(segment),

@@ -11,19 +11,21 @@ use httparse::Header;
 
 use crate::base::{Reason, Token, TokenFormat};
 use crate::decide::rules::{
-    AnyRule, Conditions, FenceRule, Former, Judgement, Missing, Mode, Paths, Pattern, Policy, Reads, Request,
-    Rule, RuleSet, RuleTerms, SAFE_METHODS, Scratch, Sender, Template, TokenSource, Tried, Unmatched,
+    AnyRule, ClientIdentity, FormerRules, HeadMatch, HttpFence, HttpRule, HttpRuleInput, HttpRules,
+    HttpVerdict, MissingTokenPolicy, PathPattern, PathStrictness, ReadPolicy, RequestConditions,
+    ResourceTemplate, RuleMode, RuleScratch, RuleTerms, SAFE_METHODS, TokenSource, UnmatchedPolicies,
+    UnmatchedPolicy,
 };
 
 const TOKEN: (&str, &str) = ("Fencing-Token", "7");
-pub(in crate::decide::rules) const ONLY_READS: Unmatched = Unmatched {
-    reads: Policy::Pass,
-    writes: Policy::Deny,
+pub(in crate::decide::rules) const ONLY_READS: UnmatchedPolicies = UnmatchedPolicies {
+    reads: UnmatchedPolicy::Pass,
+    writes: UnmatchedPolicy::Deny,
 };
 
-fn fence(resource: &str, header: &str, format: TokenFormat, path: &Pattern) -> FenceRule {
-    FenceRule {
-        resource: Template::parse(resource, path).unwrap(),
+fn fence(resource: &str, header: &str, format: TokenFormat, path: &PathPattern) -> HttpFence {
+    HttpFence {
+        resource: ResourceTemplate::parse(resource, path).unwrap(),
         path_from: None,
         token: TokenSource::header(header),
         format,
@@ -41,13 +43,13 @@ pub(super) fn request<'a>(
     host: &'a str,
     target: &'a str,
     fields: &'a [Header<'a>],
-) -> Request<'a> {
-    Request {
+) -> HttpRuleInput<'a> {
+    HttpRuleInput {
         method,
         target,
         host,
         fields,
-        from: Sender::at([127, 0, 0, 1].into()),
+        from: ClientIdentity::at([127, 0, 0, 1].into()),
     }
 }
 
@@ -61,9 +63,9 @@ fn xorshift(mut seed: u64) -> impl FnMut(usize) -> usize {
     }
 }
 
-pub(in crate::decide::rules) fn rule(path: &str, resource: &str) -> Rule {
-    let path = Pattern::parse(path).unwrap();
-    Rule {
+pub(in crate::decide::rules) fn rule(path: &str, resource: &str) -> HttpRule {
+    let path = PathPattern::parse(path).unwrap();
+    HttpRule {
         terms: RuleTerms {
             name: "r".into(),
             ..RuleTerms::default()
@@ -71,25 +73,25 @@ pub(in crate::decide::rules) fn rule(path: &str, resource: &str) -> Rule {
         fences: [fence(resource, "Fencing-Token", TokenFormat::Integer, &path)].into(),
         path,
         methods: None,
-        conditions: Conditions::default(),
+        conditions: RequestConditions::default(),
     }
 }
 
-pub(in crate::decide::rules) fn set(mut rules: Vec<Rule>) -> RuleSet {
+pub(in crate::decide::rules) fn set(mut rules: Vec<HttpRule>) -> HttpRules {
     for (index, rule) in rules.iter_mut().enumerate() {
         rule.terms.index = index;
     }
-    RuleSet {
-        former: Former::default(),
+    HttpRules {
+        former: FormerRules::default(),
         rules: rules.into(),
         safe_methods: SAFE_METHODS.map(Box::from).into(),
-        paths: Paths::Strict,
+        paths: PathStrictness::Strict,
         unmatched: ONLY_READS,
     }
 }
 
 /// Resources `bucket/…` below `/b/`, and `orders/…` below `/orders/`. No rule takes other paths.
-fn example() -> RuleSet {
+fn example() -> HttpRules {
     set(vec![
         rule("/b/{bucket}/{*key}", "bucket/{bucket}"),
         rule("/orders/{id}", "orders/{id}"),
@@ -97,18 +99,18 @@ fn example() -> RuleSet {
 }
 
 /// The result of judging a request, in words. For a fenced request, its resources and tokens.
-fn ask(rules: &RuleSet, method: &str, target: &str, fields: &[(&str, &str)]) -> String {
+fn ask(rules: &HttpRules, method: &str, target: &str, fields: &[(&str, &str)]) -> String {
     ask_at("Store.test:8080", rules, method, target, fields)
 }
 
-fn ask_at(host: &str, rules: &RuleSet, method: &str, target: &str, fields: &[(&str, &str)]) -> String {
+fn ask_at(host: &str, rules: &HttpRules, method: &str, target: &str, fields: &[(&str, &str)]) -> String {
     let fields: Vec<_> = fields.iter().copied().map(field).collect();
     let request = request(method, host, target, &fields);
-    let mut scratch = Scratch::default();
+    let mut scratch = RuleScratch::default();
     match rules.judge(&request, &mut scratch) {
-        Judgement::Pass { .. } => "pass".into(),
-        Judgement::Refused(refusal) => refusal.reason.as_str().into(),
-        Judgement::Fenced { write, .. } => {
+        HttpVerdict::Pass { .. } => "pass".into(),
+        HttpVerdict::Refused(refusal) => refusal.reason.as_str().into(),
+        HttpVerdict::Fenced { write, .. } => {
             let claims = scratch.claims().map(|c| match c.token {
                 Some(Token(n)) => format!("{}={n}", c.resource),
                 None => format!("{}=none", c.resource),
@@ -120,14 +122,14 @@ fn ask_at(host: &str, rules: &RuleSet, method: &str, target: &str, fields: &[(&s
 }
 
 /// Whether the refusal of this request holds even if its rule only observes.
-fn refusal_binds(rules: &RuleSet, method: &str, target: &str, fields: &[Header<'_>]) -> bool {
-    match rules.judge(&request(method, "h", target, fields), &mut Scratch::default()) {
-        Judgement::Refused(refusal) => refusal.binds(),
+fn refusal_binds(rules: &HttpRules, method: &str, target: &str, fields: &[Header<'_>]) -> bool {
+    match rules.judge(&request(method, "h", target, fields), &mut RuleScratch::default()) {
+        HttpVerdict::Refused(refusal) => refusal.binds(),
         other => panic!("{other:?}"),
     }
 }
 
-fn put(rules: &RuleSet, target: &str) -> String {
+fn put(rules: &HttpRules, target: &str) -> String {
     ask(rules, "PUT", target, &[TOKEN])
 }
 
@@ -263,9 +265,9 @@ fn reads_are_compared_when_they_carry_a_token() {
         "missing-token",
         "methods are case-sensitive"
     );
-    rules.rules[1].terms.reads = Reads::Ignore;
+    rules.rules[1].terms.reads = ReadPolicy::Ignore;
     assert_eq!(ask(&rules, "GET", "/orders/1", &[("Fencing-Token", "x")]), "pass");
-    rules.unmatched.reads = Policy::Deny;
+    rules.unmatched.reads = UnmatchedPolicy::Deny;
     assert_eq!(ask(&rules, "GET", "/other", &[]), "not-allowed");
 }
 
@@ -294,7 +296,7 @@ fn a_token_is_one_field_in_the_rules_format() {
 
 #[test]
 fn writes_without_a_token_pass_if_the_rule_allows_it() {
-    for missing in [Missing::Pass, Missing::PassUntilFenced] {
+    for missing in [MissingTokenPolicy::Pass, MissingTokenPolicy::PassUntilFenced] {
         let mut rules = example();
         rules.rules[1].terms.missing = missing;
         assert_eq!(ask(&rules, "PUT", "/orders/1", &[]), "orders/1=none");
@@ -317,18 +319,18 @@ fn the_first_rule_for_path_and_method_takes_the_request() {
     assert_eq!(with("delete"), "bad-request");
     assert_eq!(put(&rules, "/x"), "unmatched-write");
     let request = request("PUT", "", "/x/y", &[]);
-    let trace: Vec<Tried> = rules
-        .trace(&request, &mut Scratch::default())
+    let trace: Vec<HeadMatch> = rules
+        .trace(&request, &mut RuleScratch::default())
         .into_iter()
         .map(|(_, t)| t)
         .collect();
-    assert_eq!(trace, [Tried::OtherMethod, Tried::Matches]);
+    assert_eq!(trace, [HeadMatch::OtherMethod, HeadMatch::Matches]);
 }
 
 #[test]
 fn unmatched_writes_pass_only_if_the_listener_allows_it() {
     let mut rules = example();
-    rules.unmatched.writes = Policy::Pass;
+    rules.unmatched.writes = UnmatchedPolicy::Pass;
     assert_eq!(put(&rules, "/other"), "pass");
     assert_eq!(put(&rules, "/other/../orders/1"), "ambiguous-path");
     assert_eq!(put(&rules, "/orders;x/1"), "ambiguous-path");
@@ -366,7 +368,7 @@ fn fields_that_ask_for_another_method_are_refused() {
 #[test]
 fn fields_that_ask_for_another_path_are_refused_if_they_could_bypass_a_rule() {
     let mut rules = example();
-    rules.unmatched.writes = Policy::Pass;
+    rules.unmatched.writes = UnmatchedPolicy::Pass;
     for name in [
         "X-Original-URL",
         "x-rewrite-url",
@@ -487,7 +489,7 @@ fn a_query_field_names_a_resource_only_if_it_can_be_read_in_one_way() {
     assert_eq!(put(&listed, "/q?id[]=a&id=b"), "ambiguous-path");
 }
 
-fn two_fences(first: &str, second: &str, missing: Missing) -> RuleSet {
+fn two_fences(first: &str, second: &str, missing: MissingTokenPolicy) -> HttpRules {
     let mut both = rule("/{t}/{p}", "x");
     both.fences = [
         fence(first, "A", TokenFormat::Integer, &both.path),
@@ -500,8 +502,8 @@ fn two_fences(first: &str, second: &str, missing: Missing) -> RuleSet {
 
 #[test]
 fn each_fence_has_a_claim_and_two_for_the_same_resource_become_one() {
-    let rules = two_fences("controller", "partition/{t}", Missing::Deny);
-    let with = |rules: &RuleSet, fields: &[(&str, &str)]| ask(rules, "PUT", "/t/0", fields);
+    let rules = two_fences("controller", "partition/{t}", MissingTokenPolicy::Deny);
+    let with = |rules: &HttpRules, fields: &[(&str, &str)]| ask(rules, "PUT", "/t/0", fields);
     assert_eq!(
         with(&rules, &[("a", "1"), ("b", "2")]),
         "controller=1 partition/t=2"
@@ -510,7 +512,7 @@ fn each_fence_has_a_claim_and_two_for_the_same_resource_become_one() {
     assert_eq!(with(&rules, &[("a", "1"), ("b", "x")]), "malformed-token");
     assert_eq!(ask(&rules, "GET", "/t/0", &[("b", "2")]), "read partition/t=2");
 
-    let same = two_fences("p/{t}", "p/{p}", Missing::Deny);
+    let same = two_fences("p/{t}", "p/{p}", MissingTokenPolicy::Deny);
     let at_one = |fields: &[(&str, &str)]| ask(&same, "PUT", "/0/0", fields);
     assert_eq!(at_one(&[("a", "1"), ("b", "1")]), "p/0=1");
     assert_eq!(at_one(&[("a", "1"), ("b", "2")]), "bad-request");
@@ -520,8 +522,8 @@ fn each_fence_has_a_claim_and_two_for_the_same_resource_become_one() {
     );
 
     for (missing, verdict) in [
-        (Missing::Pass, "p/0=1"),
-        (Missing::PassUntilFenced, "missing-token"),
+        (MissingTokenPolicy::Pass, "p/0=1"),
+        (MissingTokenPolicy::PassUntilFenced, "missing-token"),
     ] {
         let rules = two_fences("p/{t}", "p/{p}", missing);
         assert_eq!(ask(&rules, "PUT", "/0/0", &[("a", "1")]), verdict);
@@ -539,16 +541,16 @@ fn if_two_fences_name_a_resource_the_smaller_step_counts() {
         ([Some(9), None], Some(9)),
         ([None, None], None),
     ] {
-        let mut rules = two_fences("p/{t}", "p/{p}", Missing::Deny);
+        let mut rules = two_fences("p/{t}", "p/{p}", MissingTokenPolicy::Deny);
         for (fence, step) in rules.rules[0].fences.iter_mut().zip(steps) {
             fence.max_step = step;
         }
         let fields = [("A", b"1"), ("B", b"1")].map(|(name, value)| Header { name, value });
         let request = request("PUT", "h", "/0/0", &fields);
-        let mut scratch = Scratch::default();
+        let mut scratch = RuleScratch::default();
         assert!(matches!(
             rules.judge(&request, &mut scratch),
-            Judgement::Fenced { .. }
+            HttpVerdict::Fenced { .. }
         ));
         assert_eq!(scratch.claims().len(), 1);
         assert_eq!(scratch.claim(0).unwrap().max_step, counts, "{steps:?}");
@@ -569,7 +571,7 @@ fn fold_case_gives_all_spellings_the_same_name() {
 
 #[test]
 fn each_fence_reads_its_own_token_format() {
-    let path = Pattern::parse("/{x}").unwrap();
+    let path = PathPattern::parse("/{x}").unwrap();
     for (format, text, value) in [
         (TokenFormat::Hex, "0xff", 255),
         (TokenFormat::Pair, "1.2", (1u128 << 64) + 2),
@@ -586,7 +588,7 @@ fn each_fence_reads_its_own_token_format() {
 #[test]
 fn a_request_whose_rule_is_uncertain_is_refused_even_by_an_observing_rule() {
     let mut observing = rule("/orders/{id}", "orders/{id}");
-    observing.terms.mode = Mode::Observe;
+    observing.terms.mode = RuleMode::Observe;
     let rules = set(vec![observing]);
     for (target, token, binds) in [
         ("/orders/1", "x", false),
@@ -602,9 +604,9 @@ fn a_request_whose_rule_is_uncertain_is_refused_even_by_an_observing_rule() {
 fn a_refusal_says_which_claim_it_is_about() {
     let rules = example();
     let request = request("PUT", "h", "/orders/1", &[]);
-    let mut scratch = Scratch::default();
+    let mut scratch = RuleScratch::default();
     match rules.judge(&request, &mut scratch) {
-        Judgement::Refused(refusal) => {
+        HttpVerdict::Refused(refusal) => {
             assert_eq!(refusal.reason, Reason::MissingToken);
             assert_eq!(
                 scratch.claim(refusal.claim.unwrap()).unwrap().resource,
@@ -621,9 +623,9 @@ fn invalid_patterns_and_templates_are_refused() {
         "", "orders", "/a/", "//", "/a//b", "/./a", "/..", "/{a", "/a}", "/{}", "/{*}", "/{a}{b}", "/{a};x",
         "/{*a}/b", "/{a}/{a}", "/{host}", "/{a.b}", "/*", "/a/**", "/%61", "/a\\b", "/a?b",
     ] {
-        assert!(Pattern::parse(bad).is_err(), "{bad:?}");
+        assert!(PathPattern::parse(bad).is_err(), "{bad:?}");
     }
-    let path = Pattern::parse("/{a}/{*b}").unwrap();
+    let path = PathPattern::parse("/{a}/{*b}").unwrap();
     for bad in [
         "",
         "{c}",
@@ -638,7 +640,7 @@ fn invalid_patterns_and_templates_are_refused() {
         "{}",
         "x\n",
     ] {
-        assert!(Template::parse(bad, &path).is_err(), "{bad:?}");
+        assert!(ResourceTemplate::parse(bad, &path).is_err(), "{bad:?}");
     }
     for good in [
         "x",
@@ -649,14 +651,14 @@ fn invalid_patterns_and_templates_are_refused() {
         "{header.X-A}",
         "{query.a b}",
     ] {
-        assert!(Template::parse(good, &path).is_ok(), "{good:?}");
+        assert!(ResourceTemplate::parse(good, &path).is_ok(), "{good:?}");
     }
 }
 
 #[test]
 fn templates_overlap_if_some_name_fits_both() {
-    let path = Pattern::parse("/{a}/{b}/{*rest}").unwrap();
-    let read = |text| Template::parse(text, &path).unwrap();
+    let path = PathPattern::parse("/{a}/{b}/{*rest}").unwrap();
+    let read = |text| ResourceTemplate::parse(text, &path).unwrap();
     for (first, second, fold_case, wanted) in [
         ("bucket/{a}", "bucket/{b}", false, true),
         ("bucket/{a}", "bucket/x", false, true),
@@ -697,7 +699,7 @@ fn a_rule_covers_a_later_one_that_can_never_match() {
 
 #[test]
 fn a_write_to_a_destination_with_another_resource_is_refused() {
-    let with = |rules: &RuleSet, target: &str, values: &[&str]| {
+    let with = |rules: &HttpRules, target: &str, values: &[&str]| {
         let mut fields = vec![TOKEN];
         fields.extend(values.iter().map(|v| ("destination", *v)));
         ask(rules, "MOVE", target, &fields)
@@ -726,7 +728,7 @@ fn a_write_to_a_destination_with_another_resource_is_refused() {
     }
     assert_eq!(with(&rules, "/b/x/k", &["/b/x/l", "/b/x/l"]), "ambiguous-path");
     assert_eq!(with(&rules, "/b/x/k", &[]), "bucket/x=7");
-    rules.unmatched.writes = Policy::Pass;
+    rules.unmatched.writes = UnmatchedPolicy::Pass;
     assert_eq!(with(&rules, "/b/x/k", &["/free"]), "bucket/x=7");
     assert_eq!(with(&rules, "/free", &["/else"]), "pass");
     assert_eq!(with(&rules, "/free", &["/b/x/k"]), "unmatched-write");
@@ -736,7 +738,7 @@ fn a_write_to_a_destination_with_another_resource_is_refused() {
 #[test]
 fn a_move_from_an_observed_resource_to_an_enforced_one_is_refused() {
     let mut observing = rule("/seen/{a}", "seen/{a}");
-    observing.terms.mode = Mode::Observe;
+    observing.terms.mode = RuleMode::Observe;
     let rules = set(vec![observing, rule("/locked/{a}", "locked/{a}")]);
     for (destination, binds) in [("/seen/y", false), ("/locked/y", true)] {
         let fields = [TOKEN, ("Destination", destination)].map(field);
@@ -813,7 +815,7 @@ fn no_backend_reads_another_resource_than_the_gate() {
         "%6Cocked", "%", "%25", "%00", "//",
     ];
     let mut rules = set(vec![rule("/locked/{key}", "locked/{key}")]);
-    rules.unmatched.writes = Policy::Pass;
+    rules.unmatched.writes = UnmatchedPolicy::Pass;
     let mut random = xorshift(0x9e37_79b9_7f4a_7c15);
     let (mut fenced, mut passed, mut refused) = (0, 0, 0);
     for round in 0..60_000 {
@@ -855,8 +857,8 @@ fn judging_a_write_uses_the_same_buffers_again() {
     let rules = example();
     let fields = [field(("Fencing-Token", "34"))];
     let request = request("PUT", "h", "/b/bucket/some%20key", &fields);
-    let mut scratch = Scratch::default();
-    let name = |scratch: &Scratch| scratch.claim(0).map(|c| c.resource.as_ptr());
+    let mut scratch = RuleScratch::default();
+    let name = |scratch: &RuleScratch| scratch.claim(0).map(|c| c.resource.as_ptr());
     rules.judge(&request, &mut scratch);
     let warm = name(&scratch);
     for _ in 0..100 {

@@ -2,20 +2,20 @@
 
 use std::borrow::Cow;
 
-use super::path::Segments;
-use super::pattern::{Capture, Pattern};
-use super::segment::Segment;
-use super::select::{InvalidValue, shown};
+use super::path::PathSegments;
+use super::pattern::{PathCapture, PathPattern};
+use super::segment::PatternSegment;
+use super::select::{InvalidValueError, shown};
 use crate::decide::rules::IdType;
 
-impl Pattern {
+impl PathPattern {
     #[inline]
     pub(super) fn has_types(&self) -> bool {
         !self.typed.is_empty()
     }
 
     /// The first capture whose value has another type. The path must fit the pattern.
-    pub(super) fn misfit(&self, path: &Segments, fold_case: bool) -> Option<&Capture> {
+    pub(super) fn type_mismatch(&self, path: &PathSegments, fold_case: bool) -> Option<&PathCapture> {
         self.typed.iter().find(|capture| {
             let segment = path.at(capture.segment);
             // With a `;`, the path is ambiguous, and gets that refusal when its resource is named.
@@ -24,15 +24,15 @@ impl Pattern {
         })
     }
 
-    pub(super) fn misfit_in_words(
+    pub(super) fn type_mismatch_error(
         &self,
-        capture: &Capture,
-        path: &Segments,
+        capture: &PathCapture,
+        path: &PathSegments,
         fold_case: bool,
-    ) -> InvalidValue {
+    ) -> InvalidValueError {
         let segment = path.at(capture.segment);
         let value = capture.cut(segment, fold_case).unwrap_or(segment.into());
-        InvalidValue(format!(
+        InvalidValueError(format!(
             "the path has {} where {} needs {}; if that is a route of the API, give it a rule with this fixed text",
             shown(&value),
             self.as_str(),
@@ -42,40 +42,42 @@ impl Pattern {
 
     /// Whether this pattern is meant for a value that another pattern's typed capture has refused. It must have fixed text
     /// or a type in that place.
-    pub(super) fn expects_other_than(&self, refused: &Capture) -> bool {
+    pub(super) fn expects_other_than(&self, refused: &PathCapture) -> bool {
         let has_type = self.typed.iter().any(|own| own.segment == refused.segment);
         match self.single_segment(refused.segment) {
-            Some(Segment::Literal(_)) => true,
-            Some(Segment::Mixed(mixed)) => has_type || refused.sample() != mixed.sample(),
-            Some(Segment::Capture(_)) => has_type,
+            Some(PatternSegment::Literal(_)) => true,
+            Some(PatternSegment::Mixed(mixed)) => has_type || refused.sample() != mixed.sample(),
+            Some(PatternSegment::Capture(_)) => has_type,
             None => false,
         }
     }
 
     /// Whether each path of `other` has values of the right types for this pattern.
-    pub(super) fn covers_types(&self, other: &Pattern) -> bool {
+    pub(super) fn covers_types(&self, other: &PathPattern) -> bool {
         self.typed
             .iter()
             .all(|own| match other.single_segment(own.segment) {
-                Some(Segment::Literal(text)) => own.id_in(text, false).is_some(),
+                Some(PatternSegment::Literal(text)) => own.id_in(text, false).is_some(),
                 _ => other.typed.iter().any(|theirs| own.is_like(theirs)),
             })
     }
 
     /// Whether the fixed text of `other` stands where this pattern needs an id, and can't be one.
-    pub(super) fn types_exclude(&self, other: &Pattern) -> bool {
+    pub(super) fn types_exclude(&self, other: &PathPattern) -> bool {
         let whole = self.typed.iter().filter(|own| own.is_whole());
         whole
             .filter_map(|own| own.id_type.zip(other.single_segment(own.segment)))
             .any(|(id_type, segment)| match segment {
-                Segment::Literal(text) => id_type.name_of_text(text).is_none(),
-                Segment::Mixed(mixed) => mixed.sample().contains(|c| c != '\0' && !id_type.may_contain(c)),
-                Segment::Capture(_) => false,
+                PatternSegment::Literal(text) => id_type.name_of_text(text).is_none(),
+                PatternSegment::Mixed(mixed) => {
+                    mixed.sample().contains(|c| c != '\0' && !id_type.may_contain(c))
+                }
+                PatternSegment::Capture(_) => false,
             })
     }
 }
 
-impl Capture {
+impl PathCapture {
     /// The name of the id in a segment. `None` if the capture has no type, or the value has another one.
     pub(super) fn id_in<'s>(&self, segment: &'s str, fold_case: bool) -> Option<Cow<'s, str>> {
         let id_type = self.id_type?;
@@ -86,8 +88,8 @@ impl Capture {
     }
 
     /// Whether both take the same values in the same place.
-    fn is_like(&self, other: &Capture) -> bool {
-        let place = |capture: &Capture| {
+    fn is_like(&self, other: &PathCapture) -> bool {
+        let place = |capture: &PathCapture| {
             let index = capture.inside.as_ref().map(|(_, index)| *index);
             (capture.segment, capture.sample(), index, capture.id_type)
         };

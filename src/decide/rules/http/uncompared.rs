@@ -1,16 +1,16 @@
 //! Writes over HTTP whose token no fence compares.
 
-use super::path::Segments;
-use super::request::{Asked, Request, Tried, split_target};
+use super::path::PathSegments;
+use super::request::{HeadMatch, HttpRuleInput, RequestView, split_target};
 use super::special_fields::TOKENS;
-use super::{Rule, RuleSet};
+use super::{HttpRule, HttpRules};
 use crate::base::field::same_variable;
-use crate::decide::rules::Scratch;
-use crate::decide::rules::miss::{Miss, distance, nearest};
+use crate::decide::rules::RuleScratch;
+use crate::decide::rules::near_miss::{NearMiss, distance, nearest};
 
-impl RuleSet {
+impl HttpRules {
     /// Whether the request has a token under a usual name, or where any rule would read one.
-    pub(crate) fn carries_token(&self, request: &Request<'_>) -> bool {
+    pub(crate) fn carries_token(&self, request: &HttpRuleInput<'_>) -> bool {
         let is_usual = |name| {
             ["fencing-token", "x-fencing-token", TOKENS]
                 .iter()
@@ -28,48 +28,56 @@ impl RuleSet {
                 .target
                 .split_once('?')
                 .is_some_and(|(_, query)| names_token(query.as_bytes()))
-            || fences.any(|fence| fence.token.look(request).is_some_token())
+            || fences.any(|fence| fence.token.find_token(request).is_some_token())
     }
 
     /// Says why no fence compares the token. `extract` judges the request once more.
-    pub(crate) fn miss(&self, request: &Request<'_>, extract: impl FnOnce(&mut Scratch)) -> Miss {
-        let mut scratch = Scratch {
-            wants_miss: true,
-            ..Scratch::default()
+    pub(crate) fn near_miss(
+        &self,
+        request: &HttpRuleInput<'_>,
+        extract: impl FnOnce(&mut RuleScratch),
+    ) -> NearMiss {
+        let mut scratch = RuleScratch {
+            wants_near_miss: true,
+            ..RuleScratch::default()
         };
         extract(&mut scratch);
         // Never the query: it can hold a signature.
         let subject = format!("{} {}", request.method, split_target(request.target).0);
-        match (scratch.miss, scratch.claims.rule()) {
+        match (scratch.near_miss, scratch.claims.rule()) {
             (Some(miss), _) => *miss,
-            (None, Some(rule)) => Miss::unread(subject, &self.rules[rule]),
-            (None, None) => Miss::without_rule(subject),
+            (None, Some(rule)) => NearMiss::unread(subject, &self.rules[rule]),
+            (None, None) => NearMiss::without_rule(subject),
         }
     }
 
     /// Finds the nearest rule for a path that none takes.
     #[cold]
-    pub(super) fn miss_of_path(&self, asked: &Asked<'_>, path: &Segments) -> Miss {
-        let subject = format!("{} {}", asked.request.method, path.text);
-        let measure = |rule: &Rule, limit| {
-            let by_path = match rule.try_on(asked, path) {
-                Tried::OtherPath => distance(rule.path.as_str(), path.text.as_bytes(), limit).max(1),
+    pub(super) fn near_miss_of_path(&self, view: &RequestView<'_>, path: &PathSegments) -> NearMiss {
+        let subject = format!("{} {}", view.request.method, path.text);
+        let measure = |rule: &HttpRule, limit| {
+            let by_path = match rule.match_head(view, path) {
+                HeadMatch::OtherPath => distance(rule.path.as_str(), path.text.as_bytes(), limit).max(1),
                 _ => 0,
             };
             let others = [
-                rule.takes_method(asked),
-                rule.conditions.ask(asked, rule.fold_case),
+                rule.match_method(view),
+                rule.conditions.evaluate(view, rule.fold_case),
             ];
-            by_path + 2 * others.iter().filter(|tried| tried.is_ruled_out()).count()
+            by_path
+                + 2 * others
+                    .iter()
+                    .filter(|head_match| head_match.is_ruled_out())
+                    .count()
         };
         match nearest(self.rules.iter().filter(|rule| !rule.fences.is_empty()), measure) {
-            Some((rule, distance)) => Miss::near(
+            Some((rule, distance)) => NearMiss::near(
                 subject,
                 rule,
                 distance,
-                rule.fit_in_words(&rule.fit(asked, path), asked, path),
+                rule.describe_match(&rule.fit(view, path), view, path),
             ),
-            None => Miss::without_rule(subject),
+            None => NearMiss::without_rule(subject),
         }
     }
 }

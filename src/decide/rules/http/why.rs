@@ -1,77 +1,89 @@
 //! Explains in words why a rule takes a request or not, and what the request has as its token.
 
-use super::path::{self, Segments};
+use super::path::{self, PathSegments};
 use super::request::split_target;
 use super::template::segments_of;
 use crate::base::TokenFormat;
 use crate::decide::rules::{
-    Carrier, Conditions, FenceRule, Paths, Request, Rule, RuleSet, Scratch, Sent, TokenSource, Tried,
-    ValuePattern,
+    HeadMatch, HttpFence, HttpRule, HttpRuleInput, HttpRules, HttpTokenCarrier, PathStrictness, RawToken,
+    RequestConditions, RuleScratch, TokenSource, ValuePattern,
 };
+#[doc(hidden)]
+pub use crate::released::names::decide::rules::why::*;
 
 /// The first rule for the request's path, and why it doesn't take the request. `None` if no rule is for this
 /// path.
-pub fn nearly(rules: &RuleSet, request: &Request<'_>, scratch: &mut Scratch) -> Option<String> {
-    let tried = rules.trace(request, scratch);
-    let (rule, tried) = tried.into_iter().find(|(_, tried)| *tried != Tried::OtherPath)?;
-    Some(format!("rule {} {}", rule.name, why(rule, tried, request)))
+pub fn explain_nearest_rule(
+    rules: &HttpRules,
+    request: &HttpRuleInput<'_>,
+    scratch: &mut RuleScratch,
+) -> Option<String> {
+    let head_match = rules.trace(request, scratch);
+    let (rule, head_match) = head_match
+        .into_iter()
+        .find(|(_, head_match)| *head_match != HeadMatch::OtherPath)?;
+    Some(format!(
+        "rule {} {}",
+        rule.name,
+        explain_match(rule, head_match, request)
+    ))
 }
 
-/// Why the rule takes the request, or why not. `tried` is the result of comparing both.
-pub fn why(rule: &Rule, tried: Tried, request: &Request<'_>) -> String {
+/// Why the rule takes the request, or why not. `head_match` is the result of comparing both.
+pub fn explain_match(rule: &HttpRule, head_match: HeadMatch, request: &HttpRuleInput<'_>) -> String {
     let (path, method) = (rule.path.as_str(), request.method);
     let methods = rule.methods.as_deref().unwrap_or_default().join(", ");
     let conditions = &rule.conditions;
-    match tried {
-        Tried::Matches => format!(
+    match head_match {
+        HeadMatch::Matches => format!(
             "matches, by the path {path}{}{}",
             captures(rule, request),
             further(conditions)
         ),
-        Tried::OtherPath => format!("does not match: the path is not {path}"),
-        Tried::OtherMethod if rule.methods.is_none() => {
+        HeadMatch::OtherPath => format!("does not match: the path is not {path}"),
+        HeadMatch::OtherMethod if rule.methods.is_none() => {
             format!("does not match: it is only for writes, and {method} is a read")
         }
-        Tried::OtherMethod => {
+        HeadMatch::OtherMethod => {
             format!("does not match: the path is {path}, and {method} is not one of {methods}")
         }
-        Tried::MethodCase => {
+        HeadMatch::MethodCase => {
             format!("ambiguous: {method} differs from one of {methods} only in letter case")
         }
-        Tried::Parameters if rule.path.is_mixed() => {
+        HeadMatch::Parameters if rule.path.is_mixed() => {
             format!("ambiguous: a segment of {path} has a ;, and some stores cut off what follows it")
         }
-        Tried::Parameters => {
+        HeadMatch::Parameters => {
             format!("ambiguous: the path is {path} only for a store that cuts off a ; and what follows it")
         }
-        Tried::Shifted => format!(
+        HeadMatch::Shifted => format!(
             "ambiguous: whether the path is {path} depends on how the store reads an empty segment or a %2F"
         ),
-        Tried::OtherHost => format!(
+        HeadMatch::OtherHost => format!(
             "does not match: the path is {path}, and the host {} is not {}",
             request.host,
             hosts(conditions)
         ),
-        Tried::OtherHeader(index) => format!(
+        HeadMatch::OtherHeader(index) => format!(
             "does not match: the path is {path}, and there is no header field {}",
             field(&conditions.headers[index])
         ),
-        Tried::OtherQuery(index) => format!(
+        HeadMatch::OtherQuery(index) => format!(
             "does not match: the path is {path}, and there is no query field {}",
             field(&conditions.query[index])
         ),
-        Tried::Unclear(detail) => format!("ambiguous: {detail}"),
+        HeadMatch::Unclear(detail) => format!("ambiguous: {detail}"),
     }
 }
 
 /// What each capture takes. Empty if all take whole segments, because that is plain to see.
-fn captures(rule: &Rule, request: &Request<'_>) -> String {
-    let (pattern, mut segments) = (&rule.path, Segments::default());
+fn captures(rule: &HttpRule, request: &HttpRuleInput<'_>) -> String {
+    let (pattern, mut segments) = (&rule.path, PathSegments::default());
     let (target, _) = split_target(request.target);
-    if !pattern.is_mixed() || path::read(target, Paths::Lenient, &mut segments).is_err() {
+    if !pattern.is_mixed() || path::read(target, PathStrictness::Lenient, &mut segments).is_err() {
         return String::new();
     }
-    if pattern.fit(&segments, rule.fold_case) != Tried::Matches {
+    if pattern.fit(&segments, rule.fold_case) != HeadMatch::Matches {
         return String::new();
     }
     let shown = pattern.captures().filter_map(|name| {
@@ -83,7 +95,7 @@ fn captures(rule: &Rule, request: &Request<'_>) -> String {
 }
 
 /// The conditions beside path and method, for a request that meets them.
-fn further(conditions: &Conditions) -> String {
+fn further(conditions: &RequestConditions) -> String {
     let mut text = String::new();
     if !conditions.hosts.is_empty() {
         text += &format!(", the host {}", hosts(conditions));
@@ -96,7 +108,7 @@ fn further(conditions: &Conditions) -> String {
     text
 }
 
-fn hosts(conditions: &Conditions) -> String {
+fn hosts(conditions: &RequestConditions) -> String {
     let hosts: Vec<&str> = conditions.hosts.iter().map(|host| host.as_str()).collect();
     hosts.join(" or ")
 }
@@ -109,24 +121,30 @@ fn field((name, value): &(Box<str>, ValuePattern)) -> String {
 }
 
 /// What a request has as the token of this fence.
-pub fn came(request: &Request<'_>, fence: &FenceRule) -> String {
+pub fn describe_token(request: &HttpRuleInput<'_>, fence: &HttpFence) -> String {
     let format = fence.format.as_str();
-    let text = match fence.token.look(request) {
-        Sent::Nothing => return "none".into(),
-        Sent::Odd(detail) => return repeated(request, fence).unwrap_or_else(|| format!("none ({detail})")),
-        Sent::One(text) => text,
+    let text = match fence.token.find_token(request) {
+        RawToken::Nothing => return "none".into(),
+        RawToken::Odd(detail) => {
+            return repeated(request, fence).unwrap_or_else(|| format!("none ({detail})"));
+        }
+        RawToken::One(text) => text,
     };
     let shown = String::from_utf8_lossy(&text).trim().to_owned();
     match fence.format.parse(&text) {
-        Ok(token) => format!("{} ({format}){}", fence.format.show(token), origin(&fence.token)),
+        Ok(token) => format!(
+            "{} ({format}){}",
+            fence.format.show(token),
+            describe_token_source(&fence.token)
+        ),
         Err(_) if fence.format == TokenFormat::Integer => format!("{shown} (not an integer)"),
         Err(_) => format!("{shown} (not a {format} token)"),
     }
 }
 
 /// The values of all header fields that could have the token, if there are several.
-fn repeated(request: &Request<'_>, fence: &FenceRule) -> Option<String> {
-    let Carrier::Header(_) = fence.token.carrier else {
+fn repeated(request: &HttpRuleInput<'_>, fence: &HttpFence) -> Option<String> {
+    let HttpTokenCarrier::Header(_) = fence.token.carrier else {
         return None;
     };
     let fields = request.fields.iter().filter(|f| fence.token.reads_header(f.name));
@@ -137,12 +155,14 @@ fn repeated(request: &Request<'_>, fence: &FenceRule) -> Option<String> {
 }
 
 /// Where a token comes from. Empty for a single header field.
-pub fn origin(source: &TokenSource) -> String {
+pub fn describe_token_source(source: &TokenSource) -> String {
     let carrier = match &source.carrier {
-        Carrier::Header(names) if names.len() == 1 && source.pattern.is_none() => return String::new(),
-        Carrier::Header(names) => names.join(" or "),
-        Carrier::Query(name) => format!("the query field {name}"),
-        Carrier::Cookie(name) => format!("the cookie {name}"),
+        HttpTokenCarrier::Header(names) if names.len() == 1 && source.pattern.is_none() => {
+            return String::new();
+        }
+        HttpTokenCarrier::Header(names) => names.join(" or "),
+        HttpTokenCarrier::Query(name) => format!("the query field {name}"),
+        HttpTokenCarrier::Cookie(name) => format!("the cookie {name}"),
     };
     match source.pattern {
         None => format!(", from {carrier}"),

@@ -5,38 +5,38 @@
 //! of the first segment. A request goes only into the branches whose keys it has. Rules without a demand at
 //! that edge are sorted by another edge, or stay in the node.
 
-mod demands;
+mod constraints;
 #[cfg(test)]
 mod tests;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-pub use self::demands::Demands;
-use self::demands::{Edge, Key};
-pub(crate) use self::demands::{Field, Seen, Sketch};
+pub use self::constraints::RuleConstraints;
+use self::constraints::{FieldAnchor, IndexKey};
+pub(crate) use self::constraints::{IndexField, IndexValue, PatternSketch};
 
 /// A node of the tree. It knows rules by their places in a list.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Index {
+pub(crate) struct RuleIndex {
     /// The rules that are in no branch, in order.
     rules: Vec<usize>,
-    forks: Vec<Fork>,
+    forks: Vec<IndexFork>,
 }
 
 #[derive(Clone, Debug)]
-struct Fork {
-    edge: Edge,
+struct IndexFork {
+    anchor: FieldAnchor,
     /// Sorted by their keys.
-    branches: Vec<Branch>,
+    branches: Vec<IndexBranch>,
 }
 
 #[derive(Clone, Debug)]
-struct Branch {
-    key: Key,
+struct IndexBranch {
+    key: IndexKey,
     /// The branch with the longest key that this key begins with.
     shorter: Option<usize>,
-    node: Index,
+    node: RuleIndex,
 }
 
 /// To try so many rules is no slower than a fork.
@@ -45,32 +45,36 @@ pub(crate) const FEW: usize = 8;
 const DEPTH_MAX: usize = 6;
 const FORKS_MAX: usize = 16;
 
-type Enter<'e> = &'e mut dyn FnMut(&Index);
+type NodeVisitor<'e> = &'e mut dyn FnMut(&RuleIndex);
 
-impl Index {
+impl RuleIndex {
     /// The index of the rules with these demands.
-    pub(crate) fn new(demands: &[Demands]) -> Index {
-        Index::node(demands, (0..demands.len()).collect(), &[])
+    pub(crate) fn new(constraints: &[RuleConstraints]) -> RuleIndex {
+        RuleIndex::node(constraints, (0..constraints.len()).collect(), &[])
     }
 
-    /// The first rule that `takes` a request. `see` says what the request has in a field.
+    /// The first rule that `takes` a request. `value_of` says what the request has in a field.
     pub(crate) fn first<'a>(
         &self,
-        see: impl Fn(&Field) -> Seen<'a>,
+        value_of: impl Fn(&IndexField) -> IndexValue<'a>,
         takes: impl FnMut(usize) -> bool,
     ) -> Option<usize> {
-        let pick = |fork: &Fork, enter: Enter<'_>| match see(&fork.edge.field) {
-            Seen::Value(value) => fork.starts_of(&fork.edge.of(&value), enter),
-            Seen::Unclear => fork.extensions_of(&[], enter),
-            Seen::Absent => {}
+        let pick = |fork: &IndexFork, enter: NodeVisitor<'_>| match value_of(&fork.anchor.field) {
+            IndexValue::Value(value) => fork.starts_of(&fork.anchor.of(&value), enter),
+            IndexValue::Unclear => fork.extensions_of(&[], enter),
+            IndexValue::Absent => {}
         };
         self.lowest(&pick, takes)
     }
 
     /// The first rule that `covers` one with these demands. Such a rule demands no more than it.
-    pub(crate) fn first_cover(&self, of: &Demands, covers: impl FnMut(usize) -> bool) -> Option<usize> {
-        let pick = |fork: &Fork, enter: Enter<'_>| {
-            if let Some([key, ..]) = of.at(&fork.edge) {
+    pub(crate) fn first_cover(
+        &self,
+        of: &RuleConstraints,
+        covers: impl FnMut(usize) -> bool,
+    ) -> Option<usize> {
+        let pick = |fork: &IndexFork, enter: NodeVisitor<'_>| {
+            if let Some([key, ..]) = of.at(&fork.anchor) {
                 fork.starts_of(key, enter);
             }
         };
@@ -78,8 +82,12 @@ impl Index {
     }
 
     /// The first rule that `meets` one with these demands.
-    pub(crate) fn first_meeting(&self, of: &Demands, meets: impl FnMut(usize) -> bool) -> Option<usize> {
-        let pick = |fork: &Fork, enter: Enter<'_>| match of.at(&fork.edge) {
+    pub(crate) fn first_overlapping(
+        &self,
+        of: &RuleConstraints,
+        meets: impl FnMut(usize) -> bool,
+    ) -> Option<usize> {
+        let pick = |fork: &IndexFork, enter: NodeVisitor<'_>| match of.at(&fork.anchor) {
             None => fork.extensions_of(&[], enter),
             Some(keys) => keys.iter().for_each(|key| {
                 fork.starts_of(key, enter);
@@ -89,7 +97,11 @@ impl Index {
         self.lowest(&pick, meets)
     }
 
-    fn lowest(&self, pick: &impl Fn(&Fork, Enter<'_>), mut fits: impl FnMut(usize) -> bool) -> Option<usize> {
+    fn lowest(
+        &self,
+        pick: &impl Fn(&IndexFork, NodeVisitor<'_>),
+        mut fits: impl FnMut(usize) -> bool,
+    ) -> Option<usize> {
         let mut lowest = None;
         self.walk(pick, &mut |rules| {
             let end = lowest.unwrap_or(usize::MAX);
@@ -99,7 +111,7 @@ impl Index {
         lowest
     }
 
-    fn walk(&self, pick: &impl Fn(&Fork, Enter<'_>), found: &mut impl FnMut(&[usize])) {
+    fn walk(&self, pick: &impl Fn(&IndexFork, NodeVisitor<'_>), found: &mut impl FnMut(&[usize])) {
         for fork in &self.forks {
             pick(fork, &mut |node| node.walk(pick, found));
         }
@@ -107,56 +119,62 @@ impl Index {
     }
 
     /// `above` are the edges by which these rules were sorted into this node.
-    fn node(demands: &[Demands], mut rules: Vec<usize>, above: &[&Edge]) -> Index {
+    fn node(constraints: &[RuleConstraints], mut rules: Vec<usize>, above: &[&FieldAnchor]) -> RuleIndex {
         let mut forks = Vec::new();
         while rules.len() > FEW
             && above.len() < DEPTH_MAX
             && forks.len() < FORKS_MAX
-            && let Some(edge) = best_edge(demands, &rules, above)
+            && let Some(anchor) = best_anchor(constraints, &rules, above)
         {
-            let mut by_key: BTreeMap<&Key, Vec<usize>> = BTreeMap::new();
+            let mut by_key: BTreeMap<&IndexKey, Vec<usize>> = BTreeMap::new();
             rules.retain(|at| {
-                let keys = demands[*at].at(edge);
+                let keys = constraints[*at].at(anchor);
                 for key in keys.unwrap_or_default() {
                     by_key.entry(key).or_default().push(*at);
                 }
                 keys.is_none()
             });
-            let above = [above, &[edge]].concat();
+            let above = [above, &[anchor]].concat();
             let nodes = by_key.into_iter();
-            let nodes = nodes.map(|(key, rules)| (key.clone(), Index::node(demands, rules, &above)));
-            forks.push(Fork::new(edge.clone(), nodes));
+            let nodes = nodes.map(|(key, rules)| (key.clone(), RuleIndex::node(constraints, rules, &above)));
+            forks.push(IndexFork::new(anchor.clone(), nodes));
         }
-        Index { rules, forks }
+        RuleIndex { rules, forks }
     }
 }
 
 /// The edge at which these rules demand the most different keys, if any tells them apart.
-fn best_edge<'d>(demands: &'d [Demands], rules: &[usize], above: &[&Edge]) -> Option<&'d Edge> {
-    let mut keys: HashMap<&Edge, HashSet<&Key>> = HashMap::new();
-    let all = rules.iter().flat_map(|at| demands[*at].iter());
-    for (edge, demanded) in all.filter(|(edge, _)| !above.contains(edge)) {
-        keys.entry(edge).or_default().extend(demanded);
+fn best_anchor<'d>(
+    constraints: &'d [RuleConstraints],
+    rules: &[usize],
+    above: &[&FieldAnchor],
+) -> Option<&'d FieldAnchor> {
+    let mut keys: HashMap<&FieldAnchor, HashSet<&IndexKey>> = HashMap::new();
+    let all = rules.iter().flat_map(|at| constraints[*at].iter());
+    for (anchor, demanded) in all.filter(|(anchor, _)| !above.contains(anchor)) {
+        keys.entry(anchor).or_default().extend(demanded);
     }
-    let counts = keys.into_iter().map(|(edge, keys)| (Reverse(keys.len()), edge));
+    let counts = keys
+        .into_iter()
+        .map(|(anchor, keys)| (Reverse(keys.len()), anchor));
     counts
         .min()
         .filter(|(count, _)| count.0 > 1)
-        .map(|(_, edge)| edge)
+        .map(|(_, anchor)| anchor)
 }
 
-impl Fork {
-    fn new(edge: Edge, sorted: impl Iterator<Item = (Key, Index)>) -> Fork {
-        let mut branches: Vec<Branch> = Vec::new();
+impl IndexFork {
+    fn new(anchor: FieldAnchor, sorted: impl Iterator<Item = (IndexKey, RuleIndex)>) -> IndexFork {
+        let mut branches: Vec<IndexBranch> = Vec::new();
         for (key, node) in sorted {
             let shorter = chain(&branches).find(|at| key.starts_with(&branches[*at].key));
-            branches.push(Branch { key, shorter, node });
+            branches.push(IndexBranch { key, shorter, node });
         }
-        Fork { edge, branches }
+        IndexFork { anchor, branches }
     }
 
     /// Enters the branches whose keys `key` begins with.
-    fn starts_of(&self, key: &[u8], enter: Enter<'_>) {
+    fn starts_of(&self, key: &[u8], enter: NodeVisitor<'_>) {
         let lower = &self.branches[..self.branches.partition_point(|branch| *branch.key <= *key)];
         let near = chain(lower).map(|at| &lower[at]);
         near.filter(|branch| key.starts_with(&branch.key))
@@ -164,7 +182,7 @@ impl Fork {
     }
 
     /// Enters the branches whose keys begin with `key` and are longer.
-    fn extensions_of(&self, key: &[u8], enter: Enter<'_>) {
+    fn extensions_of(&self, key: &[u8], enter: NodeVisitor<'_>) {
         let higher = &self.branches[self.branches.partition_point(|branch| *branch.key <= *key)..];
         let longer = higher.iter().take_while(|branch| branch.key.starts_with(key));
         longer.for_each(|branch| enter(&branch.node));
@@ -173,6 +191,6 @@ impl Fork {
 
 /// The last branch, and those whose keys its key begins with. If a key is sorted right behind these branches, all
 /// keys that it begins with are in this chain.
-fn chain(branches: &[Branch]) -> impl Iterator<Item = usize> {
+fn chain(branches: &[IndexBranch]) -> impl Iterator<Item = usize> {
     std::iter::successors(branches.len().checked_sub(1), |at| branches[*at].shorter)
 }

@@ -1,19 +1,20 @@
 //! Random lists of rules give the same answers with the index as without it, and the index leaves most rules out.
 
-use super::{Field, Index, Seen};
+use super::{IndexField, IndexValue, RuleIndex};
 use crate::base::TokenFormat;
 use crate::decide::rules::database::{
-    DatabaseFence, DatabaseRule, DatabaseRules, Login, LoginField, LoginSource, Naming,
+    DatabaseFence, DatabaseLogin, DatabaseRule, DatabaseRules, LoginField, LoginSource, ResourceNaming,
 };
 use crate::decide::rules::http::tests::{ONLY_READS, field, rule, set};
 use crate::decide::rules::redis::tests::act;
 use crate::decide::rules::redis::{
-    Carrier, Identity, Key, KeyPattern, KeyTemplate, Notes, RedisFence, RedisRule, RedisRules,
+    CommandKey, ConnectionTokens, KeyPattern, KeyTemplate, RedisFence, RedisRule, RedisRules, RedisScratch,
+    RedisTokenCarrier,
 };
 use crate::decide::rules::{
-    Action, AnyRule, FenceIndex, Fenced, Former, HostPattern, Judgement, Mode, Paths, Policy, Renaming,
-    Request, Rule, RuleSet, RuleTerms, Rules, Scratch, Sender, Shape, ShapePart, TokenPattern, TokenSource,
-    ValuePattern, covered,
+    AnyRule, ClientIdentity, FenceIndex, FenceSummary, FormerRules, HostPattern, HttpRule, HttpRuleInput,
+    HttpRules, HttpVerdict, NameShape, PathStrictness, RenameEffect, RuleAction, RuleList, RuleMode,
+    RuleScratch, RuleTerms, ShapePart, TokenPattern, TokenSource, UnmatchedPolicy, ValuePattern, covered,
 };
 
 struct Rng(u64);
@@ -51,7 +52,7 @@ fn name_captures(pattern: &str) -> String {
         .fold(first, |text, (n, piece)| format!("{text}c{n}}}{piece}"))
 }
 
-fn http_rule(rng: &mut Rng) -> Rule {
+fn http_rule(rng: &mut Rng) -> HttpRule {
     let mut segments = rng.words(3, "a|A|ab|b|ß|ss|a;x|LONGa|LONGab|{}|{}|a{}|{}b|S{}");
     segments.extend(rng.words(1, "{*}|{*}|a{*}|{*}b"));
     let path = name_captures(&format!("/{}", segments.join("/")));
@@ -75,15 +76,15 @@ fn http_rule(rng: &mut Rng) -> Rule {
     rule
 }
 
-fn http_rules(seed: u64) -> RuleSet {
+fn http_rules(seed: u64) -> HttpRules {
     let rng = &mut Rng(seed);
     let mut rules = set((0..rng.pick(&[12, 40, 150])).map(|_| http_rule(rng)).collect());
-    rules.paths = rng.pick(&[Paths::Strict, Paths::Lenient]);
+    rules.paths = rng.pick(&[PathStrictness::Strict, PathStrictness::Lenient]);
     rules
 }
 
 /// The index of the rule that takes or refuses a random request, and the result in words.
-fn ask(rules: &RuleSet, seed: u64) -> (Option<usize>, String) {
+fn ask(rules: &HttpRules, seed: u64) -> (Option<usize>, String) {
     let rng = &mut Rng(seed);
     let path = rng
         .words(4, "a|a|A|ab|b|%C3%9F|SS|a;x|b;y|LONGa|LONGab|z||a%2Fb")
@@ -96,17 +97,17 @@ fn ask(rules: &RuleSet, seed: u64) -> (Option<usize>, String) {
         .map(|field| field.split_once(':').unwrap())
         .map(field)
         .collect();
-    let request = Request {
+    let request = HttpRuleInput {
         method: &rng.word("PUT|PUT|DELETE|delete|GET"),
         target: &format!("/{path}{query}"),
         host: &rng.word("a.test|A.TEST.:81|b.test|x.a.test|other|[0::1]|a..test"),
         fields: &fields,
-        from: Sender::at([127, 0, 0, 1].into()),
+        from: ClientIdentity::at([127, 0, 0, 1].into()),
     };
-    match rules.judge(&request, &mut Scratch::default()) {
-        Judgement::Pass { rule, .. } => (rule.map(|rule| rule.index), "pass".into()),
-        Judgement::Fenced { rule, .. } => (Some(rule.index), "fenced".into()),
-        Judgement::Refused(denial) => (denial.rule.map(|rule| rule.index), denial.detail.into()),
+    match rules.judge(&request, &mut RuleScratch::default()) {
+        HttpVerdict::Pass { rule, .. } => (rule.map(|rule| rule.index), "pass".into()),
+        HttpVerdict::Fenced { rule, .. } => (Some(rule.index), "fenced".into()),
+        HttpVerdict::Refused(denial) => (denial.rule.map(|rule| rule.index), denial.detail.into()),
     }
 }
 
@@ -128,7 +129,7 @@ fn http_requests_find_the_same_rule() {
 fn each_covered_rule_is_found() {
     for seed in 0..20 {
         let rules = http_rules(seed).rules;
-        let cover = |rule: &Rule| rules[..rule.index].iter().position(|first| first.covers(rule));
+        let cover = |rule: &HttpRule| rules[..rule.index].iter().position(|first| first.covers(rule));
         let wanted: Vec<_> = rules
             .iter()
             .filter_map(|rule| Some((rule.index, cover(rule)?)))
@@ -149,17 +150,17 @@ fn a_reload_that_gives_a_request_another_name_is_noticed() {
         let same = http_rules(seed).with_shortcuts();
         assert_eq!(
             (same.renaming(&before), same.is_stricter_than(&before)),
-            (Renaming::Same, false)
+            (RenameEffect::Same, false)
         );
         let (mut rules, rng) = (http_rules(seed).rules.into_vec(), &mut Rng(!seed));
         rules.insert(rng.below(6), http_rule(rng));
         rules.remove(rng.below(6));
-        let after = RuleSet {
+        let after = HttpRules {
             paths: before.paths,
             ..set(rules)
         }
         .with_shortcuts();
-        let name = |rules: &RuleSet, request| match ask(rules, request) {
+        let name = |rules: &HttpRules, request| match ask(rules, request) {
             (Some(at), result) if result == "fenced" => {
                 Some(rules.rules[at].fences[0].resource.as_str().to_owned())
             }
@@ -170,7 +171,7 @@ fn a_reload_that_gives_a_request_another_name_is_noticed() {
                 .zip(name(&after, request))
                 .is_some_and(|(a, b)| a != b)
         }) {
-            assert_eq!(after.renaming(&before), Renaming::Renamed, "rules {seed}");
+            assert_eq!(after.renaming(&before), RenameEffect::Renamed, "rules {seed}");
             renamed += 1;
         }
     }
@@ -187,7 +188,7 @@ fn a_comparison_finds_what_a_look_at_all_pairs_finds() {
         rules.swap(rng.below(len), rng.below(len));
         rules.insert(rng.below(len), http_rule(rng));
         let after = set(rules);
-        let covers = |own: &[Rule], others: &[Rule]| -> Vec<usize> {
+        let covers = |own: &[HttpRule], others: &[HttpRule]| -> Vec<usize> {
             let cover = |rule| others.iter().position(|other| other.covers(rule));
             own.iter().map(|rule| cover(rule).unwrap_or(usize::MAX)).collect()
         };
@@ -195,19 +196,19 @@ fn a_comparison_finds_what_a_look_at_all_pairs_finds() {
             covers(&before.rules, &after.rules),
             covers(&after.rules, &before.rules),
         );
-        let renames = |old: &Rule, new: &Rule| {
+        let renames = |old: &HttpRule, new: &HttpRule| {
             new.index <= of_old[old.index]
                 && old.index <= of_new[new.index]
                 && new.may_meet(old)
                 && new.naming() != old.naming()
-                && new.demands().may_meet(&old.demands())
+                && new.demands().may_overlap(&old.demands())
         };
         let wanted = before
             .rules
             .iter()
             .any(|old| after.rules.iter().any(|new| renames(old, new)));
         assert_eq!(
-            after.renaming(&before) == Renaming::Renamed,
+            after.renaming(&before) == RenameEffect::Renamed,
             wanted,
             "rules {seed}"
         );
@@ -219,7 +220,7 @@ fn a_comparison_finds_what_a_look_at_all_pairs_finds() {
 fn terms(index: usize, rng: &mut Rng) -> RuleTerms {
     RuleTerms {
         index,
-        action: rng.pick(&[Action::Fence, Action::Fence, Action::Deny]),
+        action: rng.pick(&[RuleAction::Fence, RuleAction::Fence, RuleAction::Deny]),
         fold_case: rng.below(3) == 0,
         ..RuleTerms::default()
     }
@@ -252,7 +253,7 @@ fn redis_rules(seed: u64) -> RedisRules {
     RedisRules {
         rules: (0..60).map(rule).collect(),
         unmatched: ONLY_READS,
-        former: Former::default(),
+        former: FormerRules::default(),
     }
 }
 
@@ -260,19 +261,23 @@ fn redis_rules(seed: u64) -> RedisRules {
 fn redis_commands_find_the_same_rule_and_token() {
     let ask = |rules: &RedisRules, seed: u64| {
         let rng = &mut Rng(seed);
-        let mut identity = Identity::default();
+        let mut identity = ConnectionTokens::default();
         let name = rng.word("fencing-token=10|t11|t12,fencing-token=13");
-        identity.apply(&rules.read_token(Carrier::Name, name.as_bytes()).unwrap());
+        identity.apply(
+            &rules
+                .read_token(RedisTokenCarrier::Name, name.as_bytes())
+                .unwrap(),
+        );
         let (name, write) = (rng.word("set|del|flushall"), rng.below(4) > 0);
         let mut act = act(&name, write, &identity);
         act.undeclared = rng.below(2) == 0;
         let key =
             rng.word("a|A|ab|abc|b|é|z|LONGab|LONGa|") + &rng.words(3, ":a|:b|:|:x|:x1|:z|:ab").concat();
-        let keys = (rng.below(10) > 0).then_some(Key {
+        let keys = (rng.below(10) > 0).then_some(CommandKey {
             name: key.as_bytes(),
             write,
         });
-        let mut notes = Notes::default();
+        let mut notes = RedisScratch::default();
         rules.extract(&act, keys.into_iter(), &mut notes);
         let claims: Vec<_> = notes
             .claims
@@ -303,7 +308,7 @@ fn database_rules(seed: u64) -> DatabaseRules {
         user: rng.word("a|A|ab|a*|*b|É|c|*"),
         read_only_without_token: false,
         fences: [DatabaseFence {
-            resource: Naming::Template("r".into()),
+            resource: ResourceNaming::Template("r".into()),
             token: LoginSource {
                 field: LoginField::User,
                 pattern: pattern.clone(),
@@ -316,8 +321,8 @@ fn database_rules(seed: u64) -> DatabaseRules {
     };
     DatabaseRules {
         rules: (0..40).map(rule).collect(),
-        unmatched: Policy::Deny,
-        former: Former::default(),
+        unmatched: UnmatchedPolicy::Deny,
+        former: FormerRules::default(),
     }
 }
 
@@ -327,10 +332,10 @@ fn logins_find_the_same_rule() {
         let (plain, indexed) = (database_rules(seed), database_rules(seed).with_shortcuts());
         let rng = &mut Rng(seed);
         for _ in 0..100 {
-            let login = Login {
+            let login = DatabaseLogin {
                 database: rng.word("|a|A|ab|axb|ß|SS|c|z"),
                 user: rng.word("a|a.7|A|ab|ab.7|É|é|c|z"),
-                ..Login::default()
+                ..DatabaseLogin::default()
             };
             let [found, wanted] =
                 [&indexed, &plain].map(|rules| rules.rule_of(&login).map(|rule| rule.index));
@@ -364,23 +369,24 @@ fn fences_and_names_find_the_same_namesake() {
             "{*}" => ShapePart::Any,
             text => ShapePart::Text(text.into()),
         });
-        Fenced {
+        FenceSummary {
             rule: "r".into(),
-            mode: Mode::Enforce,
-            shape: Shape::new(&words.concat(), parts),
+            mode: RuleMode::Enforce,
+            shape: NameShape::new(&words.concat(), parts),
             format: TokenFormat::Integer,
             fold_case: rng.below(3) == 0,
         }
     };
     for seed in 0..20 {
         let rng = &mut Rng(seed);
-        let fences: Vec<Fenced> = (0..30).map(|_| fence(rng)).collect();
+        let fences: Vec<FenceSummary> = (0..30).map(|_| fence(rng)).collect();
         let namesakes = FenceIndex::of(fences.clone());
         for _ in 0..50 {
             let other = fence(rng);
-            let is_like = |one: &Fenced| one.shape.overlaps(&other.shape, one.fold_case || other.fold_case);
+            let is_like =
+                |one: &FenceSummary| one.shape.overlaps(&other.shape, one.fold_case || other.fold_case);
             assert_eq!(
-                namesakes.first_like(&other).map(|(at, _)| at),
+                namesakes.first_overlapping(&other).map(|(at, _)| at),
                 fences.iter().position(is_like)
             );
             let name = rng.words(4, "a|A|b|/|/a|ss|ß").concat();
@@ -407,17 +413,20 @@ fn a_request_is_tried_on_one_of_many_rules_that_differ_in_their_paths() {
             text.replace('R', &(n / 30).to_string())
                 .replace('C', &(n % 30).to_string())
         };
-        let demands: Vec<_> = (0..900).map(|n| rule(&fill(pattern, n), "r").demands()).collect();
-        let (index, path) = (Index::new(&demands), fill(path, 899));
-        let see = |field: &Field| match field {
-            Field::Part(at) => path.split('/').nth(*at).map_or(Seen::Absent, Seen::folded),
-            _ => Seen::folded(&path),
+        let constraints: Vec<_> = (0..900).map(|n| rule(&fill(pattern, n), "r").demands()).collect();
+        let (index, path) = (RuleIndex::new(&constraints), fill(path, 899));
+        let value_of = |field: &IndexField| match field {
+            IndexField::Part(at) => path
+                .split('/')
+                .nth(*at)
+                .map_or(IndexValue::Absent, IndexValue::folded),
+            _ => IndexValue::folded(&path),
         };
-        let mut tried = Vec::new();
-        index.first(see, |at| {
-            tried.push(at);
+        let mut head_match = Vec::new();
+        index.first(value_of, |at| {
+            head_match.push(at);
             false
         });
-        assert_eq!(tried, [899], "{pattern}");
+        assert_eq!(head_match, [899], "{pattern}");
     }
 }

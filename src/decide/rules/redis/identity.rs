@@ -5,12 +5,12 @@
 use std::sync::{Arc, LazyLock};
 
 use super::{RedisFence, RedisRules};
-use crate::base::{Labels, Token};
-use crate::decide::rules::{Locks, Sent, TokenPattern};
+use crate::base::{Token, TokenLabels};
+use crate::decide::rules::{ClientLocks, RawToken, TokenPattern};
 
 /// Where a connection presents a token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Carrier {
+pub enum RedisTokenCarrier {
     /// The client's name, as in `CLIENT SETNAME`.
     Name,
     /// The user's name, as in `AUTH`. It only counts for rules with a pattern.
@@ -22,65 +22,65 @@ pub enum Carrier {
 /// The tokens of a connection. There is one for each slot of the rules, because each fence can read the same
 /// text in its own way.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Identity {
-    slots: Vec<Slot>,
+pub struct ConnectionTokens {
+    slots: Vec<TokenSlot>,
     /// The latest text of each carrier, in the order in which they came. New rules may find other tokens in
     /// them.
-    texts: Vec<Text>,
+    texts: Vec<CarrierText>,
     /// The connection has tried to present another token in this way, and has failed.
-    failed: Option<Carrier>,
+    failed: Option<RedisTokenCarrier>,
     /// If these are the tokens of one transaction: those of the connection, which count again after it.
-    of_connection: Option<Box<Identity>>,
+    of_connection: Option<Box<ConnectionTokens>>,
 }
 
 /// What a carrier has brought.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Text {
-    carrier: Carrier,
+struct CarrierText {
+    carrier: RedisTokenCarrier,
     bytes: Box<[u8]>,
-    labels: Option<Arc<Labels>>,
+    labels: Option<Arc<TokenLabels>>,
 }
 
 /// What a connection has for the fences of one slot.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-struct Slot {
-    presented: Presented,
+struct TokenSlot {
+    presented: PresentedToken,
     /// The labels that came with the token. A list can also come without one.
-    labels: Option<Arc<Labels>>,
+    labels: Option<Arc<TokenLabels>>,
     /// `None` if the slot is empty.
-    from: Option<Carrier>,
+    from: Option<RedisTokenCarrier>,
 }
 
 /// What a connection presents for a fence.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Presented {
+pub enum PresentedToken {
     /// No token.
     #[default]
     Nothing,
     /// This token.
-    Token(Token, Carrier),
+    Token(Token, RedisTokenCarrier),
     /// A text that should be a token, and that this fence can't read.
-    Malformed(Carrier),
+    Malformed(RedisTokenCarrier),
 }
 
-impl Presented {
+impl PresentedToken {
     pub(super) fn token(self) -> Option<Token> {
         match self {
-            Presented::Token(token, _) => Some(token),
-            Presented::Nothing | Presented::Malformed(_) => None,
+            PresentedToken::Token(token, _) => Some(token),
+            PresentedToken::Nothing | PresentedToken::Malformed(_) => None,
         }
     }
 }
 
-/// A new text for an [`Identity`]. It takes effect when the server has accepted the name.
+/// A new text for an [`ConnectionTokens`]. It takes effect when the server has accepted the name.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Change {
-    text: Text,
+pub struct TokenChange {
+    text: CarrierText,
     /// What the text presents for each slot.
-    found: Vec<Presented>,
+    found: Vec<PresentedToken>,
 }
 
-impl Change {
+impl TokenChange {
     /// Whether the text has a token, or a list of them.
     #[must_use]
     pub fn has_token(&self) -> bool {
@@ -92,54 +92,59 @@ impl Change {
     }
 }
 
-impl Text {
-    fn labels(&self) -> &Labels {
-        self.labels.as_deref().unwrap_or(Labels::NONE)
+impl CarrierText {
+    fn labels(&self) -> &TokenLabels {
+        self.labels.as_deref().unwrap_or(TokenLabels::NONE)
     }
 }
 
 /// The text should have a token, and no rule can read it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct NoToken;
+pub struct NoTokenError;
 
 /// Why a text is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Unread {
-    /// See [`NoToken`].
+pub(crate) enum TokenTextError {
+    /// See [`NoTokenError`].
     Token,
     /// The lock's name or the list of tokens is malformed in this way.
     Locks(&'static str),
 }
 
-impl Identity {
+impl ConnectionTokens {
     /// What the connection presents for the fence with this slot.
     #[must_use]
-    pub fn presents(&self, slot: usize) -> Presented {
+    pub fn presents(&self, slot: usize) -> PresentedToken {
         self.with_labels(slot).0
     }
 
-    /// [`Identity::presents`], and what came with it.
+    /// [`ConnectionTokens::presents`], and what came with it.
     #[inline]
-    pub(super) fn with_labels(&self, slot: usize) -> (Presented, &Labels) {
+    pub(super) fn with_labels(&self, slot: usize) -> (PresentedToken, &TokenLabels) {
         match (self.failed, self.slots.get(slot)) {
-            (Some(carrier), _) => (Presented::Malformed(carrier), Labels::NONE),
-            (None, Some(slot)) => (slot.presented, slot.labels.as_deref().unwrap_or(Labels::NONE)),
-            (None, None) => (Presented::Nothing, Labels::NONE),
+            (Some(carrier), _) => (PresentedToken::Malformed(carrier), TokenLabels::NONE),
+            (None, Some(slot)) => (
+                slot.presented,
+                slot.labels.as_deref().unwrap_or(TokenLabels::NONE),
+            ),
+            (None, None) => (PresentedToken::Nothing, TokenLabels::NONE),
         }
     }
 
-    fn labels(&self) -> impl Iterator<Item = &Labels> {
+    fn labels(&self) -> impl Iterator<Item = &TokenLabels> {
         self.slots.iter().filter_map(|slot| slot.labels.as_deref())
     }
 
     /// Whether the connection has a token for any fence, or a list of them.
     pub(crate) fn carries_token(&self) -> bool {
-        self.slots.iter().any(|slot| slot.presented != Presented::Nothing)
+        self.slots
+            .iter()
+            .any(|slot| slot.presented != PresentedToken::Nothing)
             || self.labels().any(|labels| labels.tokens.is_some())
     }
 
     /// Whether both present the same tokens, in whichever way.
-    pub(crate) fn has_tokens_of(&self, other: &Identity) -> bool {
+    pub(crate) fn has_tokens_of(&self, other: &ConnectionTokens) -> bool {
         (0..self.slots.len().max(other.slots.len())).all(|slot| {
             let [own, others] = [self, other].map(|identity| {
                 let (presented, labels) = identity.with_labels(slot);
@@ -151,7 +156,7 @@ impl Identity {
 
     /// Whether one of the tokens names its lock.
     pub(crate) fn names_a_lock(&self) -> bool {
-        self.labels().any(Labels::name_a_lock)
+        self.labels().any(TokenLabels::names_a_lock)
     }
 
     /// The lock that came with a token.
@@ -162,8 +167,10 @@ impl Identity {
     /// The holder that came with a token, or else the one in the connection's name.
     pub(crate) fn holder(&self) -> Option<&[u8]> {
         let texts = &self.of_connection.as_deref().unwrap_or(self).texts;
-        let name = texts.iter().filter(|text| text.carrier == Carrier::Name);
-        let mut all = self.labels().chain(name.map(Text::labels));
+        let name = texts
+            .iter()
+            .filter(|text| text.carrier == RedisTokenCarrier::Name);
+        let mut all = self.labels().chain(name.map(CarrierText::labels));
         all.find_map(|labels| labels.holder.as_deref())
     }
 
@@ -175,31 +182,31 @@ impl Identity {
     }
 
     /// Replaces the tokens by those of a new text.
-    pub fn apply(&mut self, change: &Change) {
+    pub fn apply(&mut self, change: &TokenChange) {
         let (carrier, labels) = (change.text.carrier, self.labels_after(change));
         self.failed = self.failed.filter(|_| !change.has_token());
-        self.slots.resize(change.found.len(), Slot::default());
+        self.slots.resize(change.found.len(), TokenSlot::default());
         for (held, found) in self.slots.iter_mut().zip(&change.found) {
-            if *found != Presented::Nothing || change.has_list() {
-                *held = Slot {
+            if *found != PresentedToken::Nothing || change.has_list() {
+                *held = TokenSlot {
                     presented: *found,
                     labels: labels.clone(),
                     from: Some(carrier),
                 };
             } else if held.from == Some(carrier) {
                 // A text without a token only replaces the token of the same carrier.
-                *held = Slot::default();
+                *held = TokenSlot::default();
             }
         }
         self.texts.retain(|text| text.carrier != carrier);
-        self.texts.push(Text {
+        self.texts.push(CarrierText {
             labels,
             ..change.text.clone()
         });
     }
 
-    /// Puts the tokens of a text in the place of the connection's, until [`Identity::end_transaction`].
-    pub(super) fn apply_for_transaction(&mut self, change: &Change) {
+    /// Puts the tokens of a text in the place of the connection's, until [`ConnectionTokens::end_transaction`].
+    pub(super) fn apply_for_transaction(&mut self, change: &TokenChange) {
         let of_connection = std::mem::take(self);
         self.apply(change);
         self.of_connection = Some(Box::new(of_connection));
@@ -219,33 +226,33 @@ impl Identity {
     }
 
     /// Whether a text presents nothing new.
-    pub(super) fn is_repeated_by(&self, change: &Change) -> bool {
+    pub(super) fn is_repeated_by(&self, change: &TokenChange) -> bool {
         let new = change.text.labels();
-        let is_known = |held: &Labels| (&held.lock, &held.tokens) == (&new.lock, &new.tokens);
-        !self.has_other_token(change) && (!new.name_a_lock() || self.labels().any(is_known))
+        let is_known = |held: &TokenLabels| (&held.lock, &held.tokens) == (&new.lock, &new.tokens);
+        !self.has_other_token(change) && (!new.names_a_lock() || self.labels().any(is_known))
     }
 
     /// The labels of a text. One that only repeats the present token keeps that token's labels: a job under
     /// `hold` may send its number too.
-    fn labels_after(&self, change: &Change) -> Option<Arc<Labels>> {
+    fn labels_after(&self, change: &TokenChange) -> Option<Arc<TokenLabels>> {
         if change.text.labels.is_some() || self.has_other_token(change) {
             return change.text.labels.clone();
         }
         let mut slots = self.slots.iter().zip(&change.found);
-        let (held, _) = slots.find(|(_, found)| **found != Presented::Nothing)?;
+        let (held, _) = slots.find(|(_, found)| **found != PresentedToken::Nothing)?;
         held.labels.clone()
     }
 
-    fn has_other_token(&self, change: &Change) -> bool {
-        let is_new = |(slot, found): (usize, &Presented)| match (*found, self.presents(slot)) {
-            (Presented::Token(new, _), Presented::Token(held, _)) => new != held,
-            (found, _) => found != Presented::Nothing,
+    fn has_other_token(&self, change: &TokenChange) -> bool {
+        let is_new = |(slot, found): (usize, &PresentedToken)| match (*found, self.presents(slot)) {
+            (PresentedToken::Token(new, _), PresentedToken::Token(held, _)) => new != held,
+            (found, _) => found != PresentedToken::Nothing,
         };
         change.found.iter().enumerate().any(is_new)
     }
 
-    /// A text was refused. If it has another token or lock than the present one, see [`Identity::fail`].
-    pub(crate) fn refuse(&mut self, change: &Change) {
+    /// A text was refused. If it has another token or lock than the present one, see [`ConnectionTokens::fail`].
+    pub(crate) fn refuse(&mut self, change: &TokenChange) {
         // The text was meant for the connection, and a transaction is aborted by the refusal.
         self.end_transaction();
         if !self.is_repeated_by(change) {
@@ -255,14 +262,14 @@ impl Identity {
 
     /// A token was refused, and the client may not notice: libraries ignore errors for names. Its commands are
     /// refused until it presents another token. Otherwise they would pass under the older token, or unfenced.
-    pub(crate) fn fail(&mut self, carrier: Carrier) {
+    pub(crate) fn fail(&mut self, carrier: RedisTokenCarrier) {
         self.clear();
         self.failed = Some(carrier);
     }
 
     /// Forgets all tokens.
     pub fn clear(&mut self) {
-        *self = Identity::default();
+        *self = ConnectionTokens::default();
     }
 
     /// Reads the texts of the connection again, for new rules.
@@ -282,16 +289,20 @@ impl RedisRules {
     /// Reads the tokens in a text of a connection.
     ///
     /// # Errors
-    /// [`NoToken`] if the text should have a token, and no rule can read it.
-    pub fn read_token(&self, carrier: Carrier, text: &[u8]) -> Result<Change, NoToken> {
-        self.read_presented(carrier, text).map_err(|_| NoToken)
+    /// [`NoTokenError`] if the text should have a token, and no rule can read it.
+    pub fn read_token(&self, carrier: RedisTokenCarrier, text: &[u8]) -> Result<TokenChange, NoTokenError> {
+        self.read_presented(carrier, text).map_err(|_| NoTokenError)
     }
 
     /// [`RedisRules::read_token`], with the reason for an error.
-    pub(crate) fn read_presented(&self, carrier: Carrier, text: &[u8]) -> Result<Change, Unread> {
+    pub(crate) fn read_presented(
+        &self,
+        carrier: RedisTokenCarrier,
+        text: &[u8],
+    ) -> Result<TokenChange, TokenTextError> {
         let labels = match carrier {
-            Carrier::Name => labels_in(text).map_err(Unread::Locks)?,
-            Carrier::User | Carrier::Fence => Labels::default(),
+            RedisTokenCarrier::Name => labels_in(text).map_err(TokenTextError::Locks)?,
+            RedisTokenCarrier::User | RedisTokenCarrier::Fence => TokenLabels::default(),
         };
         self.read_labelled(carrier, text, labels)
     }
@@ -299,73 +310,75 @@ impl RedisRules {
     /// [`RedisRules::read_presented`] for a text whose labels are known.
     pub(crate) fn read_labelled(
         &self,
-        carrier: Carrier,
+        carrier: RedisTokenCarrier,
         text: &[u8],
-        mut labels: Labels,
-    ) -> Result<Change, Unread> {
-        Locks::of(&labels, &self.former.guards)
+        mut labels: TokenLabels,
+    ) -> Result<TokenChange, TokenTextError> {
+        ClientLocks::of(&labels, &self.former.guards)
             .check()
-            .map_err(Unread::Locks)?;
+            .map_err(TokenTextError::Locks)?;
         labels.holder = labels
             .holder
             .map(|holder| holder[..holder.len().min(HOLDER_BYTES_MAX)].into());
-        let change = self.read_text(Text {
+        let change = self.read_text(CarrierText {
             carrier,
             bytes: text.into(),
-            labels: (labels != *Labels::NONE).then(|| Arc::new(labels)),
+            labels: (labels != *TokenLabels::NONE).then(|| Arc::new(labels)),
         })?;
-        let is_unread = carrier == Carrier::Name && !change.found.is_empty() && !change.has_token();
-        match is_unread && (Self::is_meant_as_token(text) || change.text.labels().name_a_lock()) {
-            true => Err(Unread::Token),
+        let is_unread = carrier == RedisTokenCarrier::Name && !change.found.is_empty() && !change.has_token();
+        match is_unread && (Self::is_meant_as_token(text) || change.text.labels().names_a_lock()) {
+            true => Err(TokenTextError::Token),
             false => Ok(change),
         }
     }
 
     /// Whether a text has `fencing-token=`, or something so close that its author can only have meant that.
     pub(crate) fn is_meant_as_token(text: &[u8]) -> bool {
-        NEARLY_IN_NAME.take(text.into()) != Sent::Nothing
+        NEARLY_IN_NAME.find_in(text.into()) != RawToken::Nothing
     }
 
-    fn read_text(&self, text: Text) -> Result<Change, Unread> {
-        let (carrier, locks) = (text.carrier, Locks::of(text.labels(), &self.former.guards));
+    fn read_text(&self, text: CarrierText) -> Result<TokenChange, TokenTextError> {
+        let (carrier, locks) = (text.carrier, ClientLocks::of(text.labels(), &self.former.guards));
         let mut found = Vec::new();
         for fence in self.samples().flat_map(|rule| &rule.fences) {
-            found.resize(found.len().max(fence.slot + 1), Presented::Nothing);
+            found.resize(found.len().max(fence.slot + 1), PresentedToken::Nothing);
             let sent = find(carrier, fence.pattern.as_ref(), &text.bytes);
-            found[fence.slot] = match locks.usual(&sent, fence.format) {
-                Ok(None) => Presented::Nothing,
-                Ok(Some(token)) => Presented::Token(token, carrier),
-                Err(_) => Presented::Malformed(carrier),
+            found[fence.slot] = match locks.default_token(&sent, fence.format) {
+                Ok(None) => PresentedToken::Nothing,
+                Ok(Some(token)) => PresentedToken::Token(token, carrier),
+                Err(_) => PresentedToken::Malformed(carrier),
             };
         }
         let has_token = found.iter().any(|found| found.token().is_some());
-        match found.contains(&Presented::Malformed(carrier)) && !has_token {
-            true => Err(Unread::Token),
-            false => Ok(Change { text, found }),
+        match found.contains(&PresentedToken::Malformed(carrier)) && !has_token {
+            true => Err(TokenTextError::Token),
+            false => Ok(TokenChange { text, found }),
         }
     }
 }
 
 /// The labels in a client's name.
-fn labels_in(name: &[u8]) -> Result<Labels, &'static str> {
-    let [lock, tokens, holder] = LABELS.each_ref().map(|pattern| match pattern.take(name.into()) {
-        Sent::Nothing => Ok(None),
-        Sent::One(value) => Ok(Some(value.into())),
-        Sent::Odd(_) => Err("the name has fencing-lock or fencing-tokens twice"),
-    });
-    Ok(Labels {
+fn labels_in(name: &[u8]) -> Result<TokenLabels, &'static str> {
+    let [lock, tokens, holder] = LABELS
+        .each_ref()
+        .map(|pattern| match pattern.find_in(name.into()) {
+            RawToken::Nothing => Ok(None),
+            RawToken::One(value) => Ok(Some(value.into())),
+            RawToken::Odd(_) => Err("the name has fencing-lock or fencing-tokens twice"),
+        });
+    Ok(TokenLabels {
         lock: lock?,
         tokens: tokens?,
         holder: holder.unwrap_or_default(),
     })
 }
 
-fn find<'a>(carrier: Carrier, pattern: Option<&TokenPattern>, text: &'a [u8]) -> Sent<'a> {
+fn find<'a>(carrier: RedisTokenCarrier, pattern: Option<&TokenPattern>, text: &'a [u8]) -> RawToken<'a> {
     match (carrier, pattern) {
-        (Carrier::Fence, _) => Sent::One(text.into()),
-        (Carrier::Name | Carrier::User, Some(pattern)) => pattern.take(text.into()),
-        (Carrier::Name, None) => IN_NAME.take(text.into()),
-        (Carrier::User, None) => Sent::Nothing,
+        (RedisTokenCarrier::Fence, _) => RawToken::One(text.into()),
+        (RedisTokenCarrier::Name | RedisTokenCarrier::User, Some(pattern)) => pattern.find_in(text.into()),
+        (RedisTokenCarrier::Name, None) => IN_NAME.find_in(text.into()),
+        (RedisTokenCarrier::User, None) => RawToken::Nothing,
     }
 }
 

@@ -1,18 +1,18 @@
 //! Finds the rules for the keys of a Redis command, and extracts its claims for the verdict.
 
-use super::identity::{Identity, Presented};
-use super::keys::Captured;
-use super::notes::{Claimed, Notes, Verdict};
+use super::identity::{ConnectionTokens, PresentedToken};
+use super::keys::KeyCaptures;
+use super::scratch::{RedisClaim, RedisScratch, RedisVerdict};
 use super::{RedisRule, RedisRules};
-use crate::base::{Labels, Reason, TokenFormat};
-use crate::decide::rules::index::{Field, Seen};
-use crate::decide::rules::sent::malformed;
-use crate::decide::rules::verdict::{Extracted, Fault, Objection};
-use crate::decide::rules::{Action, AnyRule, Locks, Sender};
+use crate::base::{Reason, TokenFormat, TokenLabels};
+use crate::decide::rules::index::{IndexField, IndexValue};
+use crate::decide::rules::raw_token::malformed;
+use crate::decide::rules::verdict::{ExtractedClaim, ObjectionKind, RuleObjection};
+use crate::decide::rules::{AnyRule, ClientIdentity, ClientLocks, RuleAction};
 
 /// The parts of a command that rules read, beside its keys.
 #[derive(Clone, Copy, Debug)]
-pub struct Act<'a> {
+pub struct RedisRuleInput<'a> {
     /// The name in lower case, as the server's table has it: `set`, `config set`.
     pub name: &'a str,
     /// Whether the command counts as a write.
@@ -20,14 +20,14 @@ pub struct Act<'a> {
     /// Whether the command may write keys that it doesn't name.
     pub undeclared: bool,
     /// The tokens that the connection presents.
-    pub identity: &'a Identity,
+    pub identity: &'a ConnectionTokens,
     /// The client.
-    pub from: Sender<'a>,
+    pub from: ClientIdentity<'a>,
 }
 
 /// A key that a command reads or writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Key<'a> {
+pub struct CommandKey<'a> {
     /// The key.
     pub name: &'a [u8],
     /// Whether the command may change the key.
@@ -35,7 +35,7 @@ pub struct Key<'a> {
 }
 
 /// Stands for the key of a write that has none.
-pub(super) const NO_KEY: Key<'static> = Key {
+pub(super) const NO_KEY: CommandKey<'static> = CommandKey {
     name: b"",
     write: true,
 };
@@ -47,70 +47,71 @@ impl RedisRules {
     /// Finds the rules, the resources and the tokens of a command with these keys.
     pub fn judge<'k>(
         &self,
-        act: &Act<'_>,
-        keys: impl Iterator<Item = Key<'k>> + Clone,
-        notes: &mut Notes,
-    ) -> Verdict {
-        self.extract(act, keys, notes);
-        notes.publish()
+        input: &RedisRuleInput<'_>,
+        keys: impl Iterator<Item = CommandKey<'k>> + Clone,
+        scratch: &mut RedisScratch,
+    ) -> RedisVerdict {
+        self.extract(input, keys, scratch);
+        scratch.publish()
     }
 
     /// Puts the claims of a command with these keys into the notes.
     #[inline]
     pub(crate) fn extract<'k>(
         &self,
-        act: &Act<'_>,
-        keys: impl Iterator<Item = Key<'k>> + Clone,
-        notes: &mut Notes,
+        input: &RedisRuleInput<'_>,
+        keys: impl Iterator<Item = CommandKey<'k>> + Clone,
+        scratch: &mut RedisScratch,
     ) {
-        notes.claims.clear();
+        scratch.claims.clear();
         match keys.clone().next() {
-            None if act.write => self.extract_keyless(act, notes),
-            _ => keys.clone().for_each(|key| self.extract_key(act, key, notes)),
+            None if input.write => self.extract_keyless(input, scratch),
+            _ => keys.clone().for_each(|key| self.extract_key(input, key, scratch)),
         }
         if !self.former.is_empty() {
-            self.add_former_names(act, keys, notes);
+            self.add_former_names(input, keys, scratch);
         }
         if self.former.only_observes {
-            notes.claims.waive();
+            scratch.claims.waive();
         }
     }
 
     /// Follows [`RedisRules::extract`] for a command whose keys the server doesn't tell. A write is refused if they could
     /// have led it to a rule that protects them, unless a rule for unknown keys has taken it.
     #[cold]
-    pub(crate) fn miss_keys(&self, act: &Act<'_>, notes: &mut Notes) {
-        let taker = self.rule_without_keys(act, &mut notes.captured);
-        let mut earlier =
-            (self.rules.iter()).take_while(|rule| taker.is_none_or(|taker| rule.index < taker.index));
+    pub(crate) fn refuse_unknown_keys(&self, input: &RedisRuleInput<'_>, scratch: &mut RedisScratch) {
+        let matching = self.rule_without_keys(input, &mut scratch.captured);
+        let mut earlier = (self.rules.iter())
+            .take_while(|rule| matching.is_none_or(|matching| rule.index < matching.index));
         let protects = |rule: &RedisRule| {
-            rule.takes_command(act.name) && self.former.would_enforce(rule) && !rule.passes()
+            rule.matches_command(input.name) && self.former.would_enforce(rule) && !rule.passes()
         };
-        let is_meant = taker.is_some_and(|taker| taker.undeclared_keys);
-        if act.write && !is_meant && earlier.any(protects) {
+        let is_meant = matching.is_some_and(|matching| matching.undeclared_keys);
+        if input.write && !is_meant && earlier.any(protects) {
             let (write, detail) = (true, KEYS_WITHHELD);
-            notes
-                .claims
-                .object(Objection::new(Fault::Unmatched { write, detail }, None));
+            scratch.claims.object(RuleObjection::new(
+                ObjectionKind::Unmatched { write, detail },
+                None,
+            ));
         }
         if self.former.only_observes {
-            notes.claims.waive();
+            scratch.claims.waive();
         }
     }
 
     /// The key that has caused a refusal with this reason, rule and resource. Failing that, the first key.
     pub(crate) fn refused_key<'k>(
         &self,
-        act: &Act<'_>,
-        mut keys: impl Iterator<Item = Key<'k>> + Clone,
+        input: &RedisRuleInput<'_>,
+        mut keys: impl Iterator<Item = CommandKey<'k>> + Clone,
         (reason, rule, resource): (Reason, Option<usize>, Option<&str>),
     ) -> Option<&'k [u8]> {
-        let mut notes = Notes::default();
+        let mut scratch = RedisScratch::default();
         let cause = keys.clone().find(|key| {
-            self.extract(act, std::iter::once(*key), &mut notes);
+            self.extract(input, std::iter::once(*key), &mut scratch);
             match resource {
-                Some(resource) => notes.claims.all().any(|claim| claim.resource == resource),
-                None => notes
+                Some(resource) => scratch.claims.all().any(|claim| claim.resource == resource),
+                None => scratch
                     .claims
                     .objection()
                     .is_some_and(|own| (own.reason(), own.rule) == (reason, rule)),
@@ -122,12 +123,12 @@ impl RedisRules {
     /// The first key that the command writes and that no rule takes.
     pub(crate) fn unmatched_key<'k>(
         &self,
-        act: &Act<'_>,
-        keys: impl Iterator<Item = Key<'k>>,
+        input: &RedisRuleInput<'_>,
+        keys: impl Iterator<Item = CommandKey<'k>>,
     ) -> Option<&'k [u8]> {
-        let mut captured = Captured::new();
+        let mut captured = KeyCaptures::new();
         let mut written = keys.filter(|key| key.write);
-        let unmatched = written.find(|key| self.rule_of_key(act, *key, &mut captured).is_none());
+        let unmatched = written.find(|key| self.rule_of_key(input, *key, &mut captured).is_none());
         unmatched.map(|key| key.name)
     }
 
@@ -135,82 +136,87 @@ impl RedisRules {
     #[inline(always)] // each key of a pipeline comes here
     pub(super) fn rule_of_key(
         &self,
-        act: &Act<'_>,
-        key: Key<'_>,
-        captured: &mut Captured,
+        input: &RedisRuleInput<'_>,
+        key: CommandKey<'_>,
+        captured: &mut KeyCaptures,
     ) -> Option<&RedisRule> {
-        let see = |field: &Field| {
+        let value_of = |field: &IndexField| {
             let value = match field {
-                Field::Part(index) => key.name.split(|byte| *byte == b':').nth(*index),
+                IndexField::Part(index) => key.name.split(|byte| *byte == b':').nth(*index),
                 _ => Some(key.name),
             };
-            value.map_or(Seen::Absent, |value| Seen::Value(value.into()))
+            value.map_or(IndexValue::Absent, |value| IndexValue::Value(value.into()))
         };
-        self.former.shortcuts.first(&self.rules, see, |rule| {
-            let looks = key.write || rule.action == Action::Fence;
-            (looks && rule.takes_key(act.name, key.name, captured)).then_some(rule)
+        self.former.shortcuts.first(&self.rules, value_of, |rule| {
+            let applies = key.write || rule.action == RuleAction::Fence;
+            (applies && rule.matches_key(input.name, key.name, captured)).then_some(rule)
         })
     }
 
     #[inline]
-    fn extract_key(&self, act: &Act<'_>, key: Key<'_>, notes: &mut Notes) {
-        let detail = match self.rule_of_key(act, key, &mut notes.captured) {
-            Some(rule) => return rule.claim(act, key, self, notes),
+    fn extract_key(&self, input: &RedisRuleInput<'_>, key: CommandKey<'_>, scratch: &mut RedisScratch) {
+        let detail = match self.rule_of_key(input, key, &mut scratch.captured) {
+            Some(rule) => return rule.claim(input, key, self, scratch),
             None if key.write => "the command writes a key that no rule matches",
             None => "the command reads a key that no rule matches",
         };
-        notes.claims.meet_no_rule(self.unmatched, key.write, detail);
+        scratch.claims.record_unmatched(self.unmatched, key.write, detail);
     }
 
     /// The first rule that takes a write without keys: by the command's name, or because its keys are unknown.
-    pub(super) fn rule_without_keys(&self, act: &Act<'_>, captured: &mut Captured) -> Option<&RedisRule> {
+    pub(super) fn rule_without_keys(
+        &self,
+        input: &RedisRuleInput<'_>,
+        captured: &mut KeyCaptures,
+    ) -> Option<&RedisRule> {
         captured.clear();
         self.samples().find(|rule| {
-            rule.takes_command(act.name) && (rule.takes_by_name() || act.undeclared && rule.undeclared_keys)
+            rule.matches_command(input.name)
+                && (rule.matches_by_name() || input.undeclared && rule.undeclared_keys)
         })
     }
 
     /// Whether one rule takes this command, whatever its keys are.
     pub(crate) fn ignores_keys_of(&self, command: &str) -> bool {
-        let first = self.rules.iter().find(|rule| rule.takes_command(command));
+        let first = self.rules.iter().find(|rule| rule.matches_command(command));
         self.former.is_empty()
-            && first.is_some_and(|rule| rule.takes_by_name() && rule.action == Action::Fence)
+            && first.is_some_and(|rule| rule.matches_by_name() && rule.action == RuleAction::Fence)
     }
 
     /// Whether a rule that fences or denies commands without keys has this name among its commands.
     pub(crate) fn names_keyless(&self, name: &str) -> bool {
         let by_name = self
             .samples()
-            .filter(|rule| rule.takes_by_name() && !rule.passes());
+            .filter(|rule| rule.matches_by_name() && !rule.passes());
         by_name
             .flat_map(|rule| rule.commands.iter().flatten())
             .any(|command| **command == *name)
     }
 
-    fn extract_keyless(&self, act: &Act<'_>, notes: &mut Notes) {
-        let detail = match self.rule_without_keys(act, &mut notes.captured) {
-            Some(rule) => return rule.claim(act, NO_KEY, self, notes),
-            None if act.undeclared => "the command's keys are unknown, and no rule matches such commands",
+    fn extract_keyless(&self, input: &RedisRuleInput<'_>, scratch: &mut RedisScratch) {
+        let detail = match self.rule_without_keys(input, &mut scratch.captured) {
+            Some(rule) => return rule.claim(input, NO_KEY, self, scratch),
+            None if input.undeclared => "the command's keys are unknown, and no rule matches such commands",
             None => "the command writes without naming a key, and no rule matches the command's name",
         };
-        notes.claims.meet_no_rule(self.unmatched, true, detail);
+        scratch.claims.record_unmatched(self.unmatched, true, detail);
     }
 
     /// How the tokens of a claim are written.
     #[must_use]
-    pub fn format_of(&self, claim: &Claimed<'_>) -> TokenFormat {
+    pub fn format_of(&self, claim: &RedisClaim<'_>) -> TokenFormat {
         self.rules[claim.rule].fences[claim.fence].format
     }
 }
 
 impl RedisRule {
     #[inline]
-    fn takes_key(&self, command: &str, key: &[u8], captured: &mut Captured) -> bool {
-        if !self.takes_command(command) {
+    fn matches_key(&self, command: &str, key: &[u8], captured: &mut KeyCaptures) -> bool {
+        if !self.matches_command(command) {
             return false;
         }
         match &self.keys {
-            Some(pattern) => pattern.take(key, captured),
+            Some(pattern) => pattern.capture(key, captured),
             None => {
                 captured.clear();
                 !self.undeclared_keys
@@ -218,13 +224,13 @@ impl RedisRule {
         }
     }
 
-    fn takes_by_name(&self) -> bool {
+    fn matches_by_name(&self) -> bool {
         self.keys.is_none() && !self.undeclared_keys
     }
 
     /// A rule for `config` also takes `config set`.
     #[inline]
-    pub(super) fn takes_command(&self, name: &str) -> bool {
+    pub(super) fn matches_command(&self, name: &str) -> bool {
         let Some(commands) = &self.commands else {
             return true;
         };
@@ -236,39 +242,45 @@ impl RedisRule {
 
     /// Claims the resources that the rule names for a key. The notes must have the key's captures.
     #[inline]
-    fn claim(&self, act: &Act<'_>, key: Key<'_>, rules: &RedisRules, notes: &mut Notes) {
-        let Notes { claims, captured, .. } = notes;
+    fn claim(
+        &self,
+        input: &RedisRuleInput<'_>,
+        key: CommandKey<'_>,
+        rules: &RedisRules,
+        scratch: &mut RedisScratch,
+    ) {
+        let RedisScratch { claims, captured, .. } = scratch;
         if self.passes() {
-            return claims.meet_passing(self, key.write, &act.from);
+            return claims.record_passing_match(self, key.write, &input.from);
         }
-        if !claims.meet(self, key.write, &act.from, "the rule denies it") {
+        if !claims.record_match(self, key.write, &input.from, "the rule denies it") {
             return;
         }
-        let is_ignored = rules.ignores(self, act.identity);
+        let is_ignored = rules.ignores(self, input.identity);
         for (index, fence) in self.fences.iter().enumerate() {
             let (presented, labels) = if is_ignored {
                 if key.write
-                    && let Some(objection) = self.object_to_ignored(fence, act.identity)
+                    && let Some(objection) = self.object_to_ignored(fence, input.identity)
                 {
                     return claims.object(objection);
                 }
-                (Presented::Nothing, Labels::NONE)
+                (PresentedToken::Nothing, TokenLabels::NONE)
             } else {
-                act.identity.with_labels(fence.slot)
+                input.identity.with_labels(fence.slot)
             };
-            let claim = Extracted {
+            let claim = ExtractedClaim {
                 rule: self,
                 fence: index,
                 format: fence.format,
                 max_step: fence.max_step,
                 token: match presented {
-                    Presented::Token(token, _) => Ok(Some(token)),
-                    Presented::Nothing => Ok(None),
-                    Presented::Malformed(_) => Err(malformed(fence.format)),
+                    PresentedToken::Token(token, _) => Ok(Some(token)),
+                    PresentedToken::Nothing => Ok(None),
+                    PresentedToken::Malformed(_) => Err(malformed(fence.format)),
                 },
-                locks: &Locks::of(labels, &rules.former.guards),
+                locks: &ClientLocks::of(labels, &rules.former.guards),
                 write: key.write,
-                from: &act.from,
+                from: &input.from,
             };
             claims.claim(&claim, |name| {
                 fence.resource.fill(key.name, captured, self.fold_case, name);

@@ -11,23 +11,23 @@ use std::ops::Range;
 use smallvec::SmallVec;
 
 pub use self::template::KeyTemplate;
-use super::short::{begins_with, colon_or_end};
-use crate::decide::rules::foreign::{Foreign, Syntax, warning_about_placeholder};
-use crate::decide::rules::index::Sketch;
-use crate::decide::rules::pieces::{TEXT_BYTES_MAX, no_border, quoted};
+use super::short_bytes::{begins_with, colon_or_end};
+use crate::decide::rules::foreign_syntax::{ForeignPattern, PatternKind, warning_about_placeholder};
+use crate::decide::rules::index::PatternSketch;
+use crate::decide::rules::template_syntax::{TEXT_BYTES_MAX, adjacent_captures_error, quoted};
 
 /// A pattern of keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeyPattern {
     text: Box<str>,
-    parts: Box<[Part]>,
+    parts: Box<[KeyPatternPart]>,
     /// Whether the pattern ends with `*`, so that any text may follow.
     is_open: bool,
     captures: Box<[Box<str>]>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Part {
+enum KeyPatternPart {
     Text(String),
     /// One or more bytes, up to the next colon.
     Capture,
@@ -36,7 +36,7 @@ enum Part {
 }
 
 /// Where the captures stand in a key.
-pub(super) type Captured = SmallVec<[Range<usize>; 4]>;
+pub(super) type KeyCaptures = SmallVec<[Range<usize>; 4]>;
 
 impl KeyPattern {
     /// Reads a pattern.
@@ -45,9 +45,9 @@ impl KeyPattern {
     /// What is wrong, and how to write it.
     pub fn parse(text: &str) -> Result<KeyPattern, String> {
         KeyPattern::read(text).map_err(|problem| {
-            let foreign = || Foreign::read(text, Syntax::Key)?.suggestion(is_valid);
+            let foreign = || ForeignPattern::read(text, PatternKind::Key)?.suggestion(is_valid);
             match foreign().or_else(|| suggest_hash_tag(text)) {
-                Some(cure) => format!("{problem}; {cure}"),
+                Some(hint) => format!("{problem}; {hint}"),
                 None => problem,
             }
         })
@@ -55,7 +55,7 @@ impl KeyPattern {
 
     /// A warning if an accepted pattern has the syntax of another tool, or looks like a prefix.
     pub(crate) fn warning(text: &str) -> Option<String> {
-        if let Some(foreign) = Foreign::read(text, Syntax::Key) {
+        if let Some(foreign) = ForeignPattern::read(text, PatternKind::Key) {
             return Some(foreign.warning(text, is_valid));
         }
         if let Some(warning) = warning_about_placeholder(text) {
@@ -99,10 +99,10 @@ impl KeyPattern {
     /// What each capture takes of a key, in words. `None` if the pattern doesn't take the key, or if all captures
     /// run to a colon, because that is plain to see.
     pub(crate) fn show_captures(&self, key: &[u8]) -> Option<String> {
-        let mut captured = Captured::new();
-        (self.parts.contains(&Part::CaptureToText) && self.take(key, &mut captured)).then(|| {
-            let show = |(name, place): (&str, Range<usize>)| {
-                format!("{{{name}}} is \"{}\"", key[place].escape_ascii())
+        let mut captured = KeyCaptures::new();
+        (self.parts.contains(&KeyPatternPart::CaptureToText) && self.capture(key, &mut captured)).then(|| {
+            let show = |(name, range): (&str, Range<usize>)| {
+                format!("{{{name}}} is \"{}\"", key[range].escape_ascii())
             };
             self.captures()
                 .zip(captured)
@@ -149,13 +149,13 @@ impl KeyPattern {
                 }
                 '{' => {
                     let (name, tail) = read_capture(text, tail)?;
-                    if let (Some(Part::Capture), Some(first)) = (parts.last(), captures.last()) {
-                        return Err(no_border(first, name));
+                    if let (Some(KeyPatternPart::Capture), Some(first)) = (parts.last(), captures.last()) {
+                        return Err(adjacent_captures_error(first, name));
                     }
                     if captures.iter().any(|known| **known == *name) {
                         return Err(format!("{text:?} has {{{name}}} twice"));
                     }
-                    parts.push(Part::Capture);
+                    parts.push(KeyPatternPart::Capture);
                     captures.push(name.into());
                     tail
                 }
@@ -181,18 +181,18 @@ impl KeyPattern {
 
     /// Whether the pattern takes this key. If so, `captured` has the places of the captures.
     #[inline(always)] // each key of a pipeline comes here
-    pub(super) fn take(&self, key: &[u8], captured: &mut Captured) -> bool {
+    pub(super) fn capture(&self, key: &[u8], captured: &mut KeyCaptures) -> bool {
         captured.clear();
         let mut at = 0;
         for (index, part) in self.parts.iter().enumerate() {
             let end = match part {
-                Part::Text(text) if begins_with(&key[at..], text.as_bytes()) => {
+                KeyPatternPart::Text(text) if begins_with(&key[at..], text.as_bytes()) => {
                     at += text.len();
                     continue;
                 }
-                Part::Text(_) => return false,
-                Part::Capture => at + colon_or_end(&key[at..]),
-                Part::CaptureToText => self.end_of_capture(index, key, at).unwrap_or(at),
+                KeyPatternPart::Text(_) => return false,
+                KeyPatternPart::Capture => at + colon_or_end(&key[at..]),
+                KeyPatternPart::CaptureToText => self.end_of_capture(index, key, at).unwrap_or(at),
             };
             if end == at {
                 return false;
@@ -203,10 +203,10 @@ impl KeyPattern {
         self.is_open || at == key.len()
     }
 
-    /// Where the [`Part::CaptureToText`] with this index ends, if it starts at `start`.
+    /// Where the [`KeyPatternPart::CaptureToText`] with this index ends, if it starts at `start`.
     #[inline(never)] // its search needs much room on the stack
     fn end_of_capture(&self, index: usize, key: &[u8], start: usize) -> Option<usize> {
-        let Some(Part::Text(text)) = self.parts.get(index + 1) else {
+        let Some(KeyPatternPart::Text(text)) = self.parts.get(index + 1) else {
             return None;
         };
         let after = key.get(start + 1..)?;
@@ -224,21 +224,21 @@ impl KeyPattern {
             true => starts_with(&later.parts, &self.parts),
             false => self.parts == later.parts && !later.is_open,
         };
-        is_alike || self.may_meet(later) && self.takes_sample(later)
+        is_alike || self.may_overlap(later) && self.matches_sample(later)
     }
 
     /// Gives this pattern a key of `later` in which bytes that no fixed text has stand for the parts that vary.
     /// Then checks that the result is the same for whatever these parts are.
-    fn takes_sample(&self, later: &KeyPattern) -> bool {
-        let (mut sample, mut captured) = (Vec::new(), Captured::new());
+    fn matches_sample(&self, later: &KeyPattern) -> bool {
+        let (mut sample, mut captured) = (Vec::new(), KeyCaptures::new());
         for part in &later.parts {
             sample.extend_from_slice(match part {
-                Part::Text(text) => text.as_bytes(),
-                Part::Capture => &[NO_COLON],
-                Part::CaptureToText => &[ANY_BYTES],
+                KeyPatternPart::Text(text) => text.as_bytes(),
+                KeyPatternPart::Capture => &[NO_COLON],
+                KeyPatternPart::CaptureToText => &[ANY_BYTES],
             });
         }
-        if (later.is_open && !self.is_open) || !self.take(&sample, &mut captured) {
+        if (later.is_open && !self.is_open) || !self.capture(&sample, &mut captured) {
             return false;
         }
         let mut is_exact = true;
@@ -246,10 +246,10 @@ impl KeyPattern {
             .parts
             .iter()
             .enumerate()
-            .filter(|(_, part)| !matches!(part, Part::Text(_)));
-        captures.zip(captured).all(|((index, part), place)| {
-            let taken = &sample[place];
-            if *part == Part::CaptureToText {
+            .filter(|(_, part)| !matches!(part, KeyPatternPart::Text(_)));
+        captures.zip(captured).all(|((index, part), range)| {
+            let taken = &sample[range];
+            if *part == KeyPatternPart::CaptureToText {
                 // The text can also appear inside a part that varies. A later capture of this kind then takes
                 // more, but one that runs to a colon could fail.
                 is_exact &= !taken.contains(&NO_COLON) && !taken.contains(&ANY_BYTES);
@@ -261,22 +261,22 @@ impl KeyPattern {
     }
 
     /// The pattern for the index. Its separator is the colon.
-    pub(super) fn sketch(&self) -> Sketch {
+    pub(super) fn sketch(&self) -> PatternSketch {
         let sketch = self
             .parts
             .iter()
-            .fold(Sketch::default(), |sketch, part| match part {
-                Part::Text(text) => sketch.text(text),
-                Part::Capture => sketch.gap(),
-                Part::CaptureToText => sketch.any(),
+            .fold(PatternSketch::default(), |sketch, part| match part {
+                KeyPatternPart::Text(text) => sketch.text(text),
+                KeyPatternPart::Capture => sketch.gap(),
+                KeyPatternPart::CaptureToText => sketch.any(),
             });
         if self.is_open { sketch.any() } else { sketch }
     }
 
     /// False only if no key fits both patterns.
-    pub(super) fn may_meet(&self, other: &KeyPattern) -> bool {
+    pub(super) fn may_overlap(&self, other: &KeyPattern) -> bool {
         match (self.parts.first(), other.parts.first()) {
-            (Some(Part::Text(mine)), Some(Part::Text(theirs))) => {
+            (Some(KeyPatternPart::Text(mine)), Some(KeyPatternPart::Text(theirs))) => {
                 mine.starts_with(theirs) || theirs.starts_with(mine)
             }
             _ => true,
@@ -315,21 +315,21 @@ fn is_capture_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
 }
 
-fn push(parts: &mut Vec<Part>, c: char) {
-    if let Some(last @ Part::Capture) = parts.last_mut().filter(|_| c != ':') {
-        *last = Part::CaptureToText;
+fn push(parts: &mut Vec<KeyPatternPart>, c: char) {
+    if let Some(last @ KeyPatternPart::Capture) = parts.last_mut().filter(|_| c != ':') {
+        *last = KeyPatternPart::CaptureToText;
     }
     match parts.last_mut() {
-        Some(Part::Text(text)) => text.push(c),
-        _ => parts.push(Part::Text(c.into())),
+        Some(KeyPatternPart::Text(text)) => text.push(c),
+        _ => parts.push(KeyPatternPart::Text(c.into())),
     }
 }
 
 /// Whether every key that fits `parts` starts with a text that fits `start`.
-fn starts_with(parts: &[Part], start: &[Part]) -> bool {
+fn starts_with(parts: &[KeyPatternPart], start: &[KeyPatternPart]) -> bool {
     match (parts, start) {
         (_, []) => true,
-        ([Part::Text(text), ..], [Part::Text(start)]) => text.starts_with(start),
+        ([KeyPatternPart::Text(text), ..], [KeyPatternPart::Text(start)]) => text.starts_with(start),
         ([part, parts @ ..], [first, start @ ..]) => part == first && starts_with(parts, start),
         ([], [_, ..]) => false,
     }
@@ -350,7 +350,7 @@ fn read_capture<'t>(text: &str, inside: &'t str) -> Result<(&'t str, &'t str), S
 
 #[cfg(test)]
 mod tests {
-    use super::{Captured, KeyPattern};
+    use super::{KeyCaptures, KeyPattern};
 
     #[test]
     fn a_pattern_takes_the_same_keys_as_a_regular_expression() {
@@ -389,8 +389,8 @@ mod tests {
                 .replace(r"\*", "(?:.*)");
             let expression = regex::bytes::Regex::new(&format!("(?s-u)^{words}$")).unwrap();
             for key in keys {
-                let mut captured = Captured::new();
-                let taken = pattern.take(key.as_bytes(), &mut captured);
+                let mut captured = KeyCaptures::new();
+                let taken = pattern.capture(key.as_bytes(), &mut captured);
                 let wanted = expression.captures(key.as_bytes());
                 assert_eq!(taken, wanted.is_some(), "{text} {key}");
                 if let Some(one) = wanted.and_then(|wanted| Some(wanted.get(1)?.range())) {

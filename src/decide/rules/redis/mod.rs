@@ -1,15 +1,15 @@
 //! Rules for Redis. A rule takes commands by the keys that they touch, or by their names. Pure, like all of
 //! `rules/`.
 
+mod cached_claim;
 mod identity;
 mod judge;
 mod keys;
-mod notes;
-mod precedent;
-mod reach;
 mod renamed;
 mod scope;
-mod short;
+mod scratch;
+mod shadowing;
+mod short_bytes;
 mod table;
 #[cfg(test)]
 pub(super) mod tests;
@@ -18,21 +18,26 @@ mod uncompared;
 use std::collections::HashMap;
 use std::ops::Deref;
 
-pub(crate) use self::identity::Unread;
-pub use self::identity::{Carrier, Change, Identity, NoToken, Presented};
-pub use self::judge::{Act, Key};
+pub(crate) use self::cached_claim::CachedClaim;
+pub(crate) use self::identity::TokenTextError;
+pub use self::identity::{ConnectionTokens, NoTokenError, PresentedToken, RedisTokenCarrier, TokenChange};
+pub use self::judge::{CommandKey, RedisRuleInput};
 pub use self::keys::{KeyPattern, KeyTemplate};
-pub use self::notes::{Claimed, Denial, Notes, Verdict};
-pub(crate) use self::precedent::Precedent;
-pub(crate) use self::scope::{Misplaced, NEEDS_FENCE, Place};
-pub use self::table::{Access, Begin, Command, Find, Flags, KeySpec, Table, Touched, Usual};
-use super::overlap::{self, Comparison};
+pub(crate) use self::scope::{FencePosition, MisplacedTokenError, NEEDS_FENCE};
+pub use self::scratch::{RedisClaim, RedisDenial, RedisScratch, RedisVerdict};
+pub use self::table::{
+    BeginSearch, CommandFlags, CommandSpec, CommandTable, FindKeys, KeyAccess, KeyLookup, KeySpec,
+    SingleKeyCommand,
+};
+use super::overlap::{self, RulesComparison};
 pub use super::verdict::{RESOURCES_MAX, TOO_MANY_RESOURCES};
 use super::{
-    Action, AnyRule, Demands, Fenced, Former, Rename, Renaming, RuleTerms, Rules, TokenPattern, Unmatched,
-    changes_locks, include,
+    AnyRule, FenceRename, FenceSummary, FormerRules, RenameEffect, RuleAction, RuleConstraints, RuleList,
+    RuleTerms, TokenPattern, UnmatchedPolicies, changes_locks, include,
 };
 use crate::base::TokenFormat;
+#[doc(hidden)]
+pub use crate::released::names::decide::rules::redis::*;
 
 /// The rules of one Redis listener.
 #[derive(Debug)]
@@ -40,9 +45,9 @@ pub struct RedisRules {
     /// The rules, in order. The first rule that matches a key takes it.
     pub rules: Box<[RedisRule]>,
     /// What happens to keys and commands that no rule takes.
-    pub unmatched: Unmatched,
+    pub unmatched: UnmatchedPolicies,
     /// The rules of earlier configurations that gave keys other names.
-    pub former: Former<RedisRules>,
+    pub former: FormerRules<RedisRules>,
 }
 
 impl RedisRules {
@@ -67,13 +72,18 @@ impl RedisRules {
         self.former.shortcuts.samples(&self.rules)
     }
 
-    fn compare(&self, before: &Self) -> Comparison {
-        let lists = [self, before].map(|list| (&list.rules[..], list.former.applied(list.unmatched.writes)));
+    fn compare(&self, before: &Self) -> RulesComparison {
+        let lists = [self, before].map(|list| {
+            (
+                &list.rules[..],
+                list.former.effective_policy(list.unmatched.writes),
+            )
+        });
         self.former.shortcuts.compare(&before.former.shortcuts, lists)
     }
 }
 
-impl Rules for RedisRules {
+impl RuleList for RedisRules {
     fn terms(&self) -> impl Iterator<Item = &RuleTerms> {
         self.rules.iter().map(|rule| &rule.terms)
     }
@@ -82,15 +92,15 @@ impl Rules for RedisRules {
         self.rules.iter().any(|rule| rule.enforces() && !rule.passes())
     }
 
-    fn former(&self) -> &Former<RedisRules> {
+    fn former(&self) -> &FormerRules<RedisRules> {
         &self.former
     }
 
-    fn renaming(&self, before: &Self) -> Renaming {
+    fn renaming(&self, before: &Self) -> RenameEffect {
         self.compare(before).renaming
     }
 
-    fn renamed_fences(&self, before: &Self) -> Vec<Rename> {
+    fn renamed_fences(&self, before: &Self) -> Vec<FenceRename> {
         overlap::renamed_fences(&self.rules, &before.rules)
     }
 
@@ -140,29 +150,29 @@ impl Deref for RedisRule {
 }
 
 impl AnyRule for RedisRule {
-    fn fences(&self) -> impl Iterator<Item = Fenced> {
+    fn fences(&self) -> impl Iterator<Item = FenceSummary> {
         let fences = self.fences.iter();
-        fences.map(|fence| self.fenced(fence.resource.shape(), fence.format, fence.max_step))
+        fences.map(|fence| self.fence_summary(fence.resource.shape(), fence.format, fence.max_step))
     }
 
     fn covers(&self, later: &RedisRule) -> bool {
         let commands = include(self.commands.as_deref(), later.commands.as_deref());
         // Reads go past a rule that denies.
-        let reads = self.action == Action::Fence || later.action == Action::Deny;
+        let reads = self.action == RuleAction::Fence || later.action == RuleAction::Deny;
         commands && reads && self.covers_keys(later)
     }
 
     fn passes(&self) -> bool {
-        self.fences.is_empty() && self.action == Action::Fence
+        self.fences.is_empty() && self.action == RuleAction::Fence
     }
 
     fn may_meet(&self, other: &RedisRule) -> bool {
         let patterns = self.keys.as_ref().zip(other.keys.as_ref());
-        patterns.is_none_or(|(mine, theirs)| mine.may_meet(theirs))
+        patterns.is_none_or(|(mine, theirs)| mine.may_overlap(theirs))
     }
 
-    fn demands(&self) -> Demands {
-        let of_keys = |keys: &KeyPattern| Demands::in_parts(&keys.sketch(), b':');
+    fn demands(&self) -> RuleConstraints {
+        let of_keys = |keys: &KeyPattern| RuleConstraints::in_parts(&keys.sketch(), b':');
         self.keys.as_ref().map(of_keys).unwrap_or_default()
     }
 

@@ -1,39 +1,45 @@
 //! Finds the names that the keys of a command had under earlier rules. `rules/former.rs` says why.
 
 use super::judge::NO_KEY;
-use super::keys::Captured;
-use super::notes::Notes;
-use super::{Act, Key, Presented, RedisFence, RedisRule, RedisRules};
-use crate::base::Labels;
-use crate::decide::rules::Locks;
-use crate::decide::rules::named::Choice;
-use crate::decide::rules::verdict::{Extracted, Verdict};
+use super::keys::KeyCaptures;
+use super::scratch::RedisScratch;
+use super::{CommandKey, PresentedToken, RedisFence, RedisRule, RedisRuleInput, RedisRules};
+use crate::base::TokenLabels;
+use crate::decide::rules::ClientLocks;
+use crate::decide::rules::client_locks::TokenChoice;
+use crate::decide::rules::verdict::{ExtractedClaim, Verdict};
 
 impl RedisRules {
     /// Adds the earlier names of all keys. The notes have the claims that the present rules have made.
     pub(super) fn add_former_names<'k>(
         &self,
-        act: &Act<'_>,
-        keys: impl Iterator<Item = Key<'k>> + Clone,
-        notes: &mut Notes,
+        input: &RedisRuleInput<'_>,
+        keys: impl Iterator<Item = CommandKey<'k>> + Clone,
+        scratch: &mut RedisScratch,
     ) {
-        if matches!(notes.claims.verdict(), Verdict::Refuse(_)) {
+        if matches!(scratch.claims.verdict(), Verdict::Refuse(_)) {
             return;
         }
         for earlier in self.former.iter() {
-            if act.write && keys.clone().next().is_none() {
-                self.add_names_of(earlier, act, None, notes);
+            if input.write && keys.clone().next().is_none() {
+                self.add_names_of(earlier, input, None, scratch);
             }
             for key in keys.clone() {
-                self.add_names_of(earlier, act, Some(key), notes);
+                self.add_names_of(earlier, input, Some(key), scratch);
             }
         }
     }
 
-    fn add_names_of(&self, earlier: &RedisRules, act: &Act<'_>, key: Option<Key<'_>>, notes: &mut Notes) {
-        let mut captured = Captured::new();
-        let rule = self.enforcer(act, key, &mut captured);
-        let Some((rule, old)) = rule.zip(earlier.enforcer(act, key, &mut notes.captured)) else {
+    fn add_names_of(
+        &self,
+        earlier: &RedisRules,
+        input: &RedisRuleInput<'_>,
+        key: Option<CommandKey<'_>>,
+        scratch: &mut RedisScratch,
+    ) {
+        let mut captured = KeyCaptures::new();
+        let rule = self.enforcer(input, key, &mut captured);
+        let Some((rule, old)) = rule.zip(earlier.enforcer(input, key, &mut scratch.captured)) else {
             return;
         };
         let key = key.unwrap_or(NO_KEY);
@@ -41,52 +47,58 @@ impl RedisRules {
             let Some((fence, successor)) = rule.successor(old, index) else {
                 continue;
             };
-            let (presented, labels) = match self.ignores(rule, act.identity) {
-                true => (Presented::Nothing, Labels::NONE),
-                false => act.identity.with_labels(successor.slot),
+            let (presented, labels) = match self.ignores(rule, input.identity) {
+                true => (PresentedToken::Nothing, TokenLabels::NONE),
+                false => input.identity.with_labels(successor.slot),
             };
             let reads_alike = successor.pattern == old_fence.pattern && successor.format == old_fence.format;
             let mut token = match presented {
-                Presented::Token(token, _) if reads_alike => Some(token),
-                Presented::Token(token, _) => act.identity.token_for(old_fence).or(Some(token)),
-                Presented::Nothing | Presented::Malformed(_) => None,
+                PresentedToken::Token(token, _) if reads_alike => Some(token),
+                PresentedToken::Token(token, _) => input.identity.token_for(old_fence).or(Some(token)),
+                PresentedToken::Nothing | PresentedToken::Malformed(_) => None,
             };
             let mut name = String::new();
-            let locks = Locks::of(labels, &self.former.guards);
+            let locks = ClientLocks::of(labels, &self.former.guards);
             if locks.has_list() {
                 // The earlier name gets the token that the list has for the present one.
                 successor
                     .resource
                     .fill(key.name, &captured, rule.fold_case, &mut name);
-                let Choice::Token(Ok(chosen)) = locks.choose(&name, Ok(presented.token()), successor.format)
+                let TokenChoice::Token(Ok(chosen)) =
+                    locks.choose(&name, Ok(presented.token()), successor.format)
                 else {
                     continue;
                 };
                 token = chosen;
                 name.clear();
             }
-            let claim = Extracted {
+            let claim = ExtractedClaim {
                 rule,
                 fence,
                 format: successor.format,
                 max_step: successor.max_step,
                 token: Ok(token),
-                locks: &Locks::NONE,
+                locks: &ClientLocks::NONE,
                 write: key.write,
-                from: &act.from,
+                from: &input.from,
             };
             old_fence
                 .resource
-                .fill(key.name, &notes.captured, old.fold_case, &mut name);
-            notes.claims.claim_former(&claim, &name);
+                .fill(key.name, &scratch.captured, old.fold_case, &mut name);
+            scratch.claims.claim_former(&claim, &name);
         }
     }
 
     /// The rule that takes this key, or a write without keys, if that rule enforces.
-    fn enforcer(&self, act: &Act<'_>, key: Option<Key<'_>>, captured: &mut Captured) -> Option<&RedisRule> {
+    fn enforcer(
+        &self,
+        input: &RedisRuleInput<'_>,
+        key: Option<CommandKey<'_>>,
+        captured: &mut KeyCaptures,
+    ) -> Option<&RedisRule> {
         let taker = match key {
-            Some(key) => self.rule_of_key(act, key, captured),
-            None => self.rule_without_keys(act, captured),
+            Some(key) => self.rule_of_key(input, key, captured),
+            None => self.rule_without_keys(input, captured),
         };
         taker.filter(|rule| rule.enforces())
     }

@@ -6,14 +6,14 @@
 
 use std::collections::HashSet;
 
-use super::{Change, Identity, Presented, RedisFence, RedisRule, RedisRules};
+use super::{ConnectionTokens, PresentedToken, RedisFence, RedisRule, RedisRules, TokenChange};
 use crate::base::Reason;
-use crate::decide::rules::verdict::{Fault, Objection};
-use crate::decide::rules::{Missing, Scope};
+use crate::decide::rules::verdict::{ObjectionKind, RuleObjection};
+use crate::decide::rules::{MissingTokenPolicy, TokenScope};
 
 /// Where a `FENCE` stands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Place {
+pub(crate) enum FencePosition {
     /// In no transaction.
     Outside,
     /// In a transaction, before its first command.
@@ -24,7 +24,7 @@ pub(crate) enum Place {
 
 /// Why a token can't count in its place.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Misplaced {
+pub(crate) enum MisplacedTokenError {
     /// All rules want the token of a transaction.
     NoTransaction,
     TooLate,
@@ -36,20 +36,20 @@ pub(crate) enum Misplaced {
 pub(crate) const NEEDS_FENCE: &str =
     "the rule has scope: transaction, so only FENCE as the first command after MULTI gives a token";
 
-impl Misplaced {
+impl MisplacedTokenError {
     /// The reason that the client gets, and the cure.
-    pub(crate) fn words(self) -> (Reason, &'static str) {
+    pub(crate) fn reason_and_hint(self) -> (Reason, &'static str) {
         match self {
-            Misplaced::NoTransaction => (
+            MisplacedTokenError::NoTransaction => (
                 Reason::MalformedToken,
                 "no transaction would carry this token, and the rules have scope: transaction; \
                  send FENCE as the first command after MULTI",
             ),
-            Misplaced::TooLate => (
+            MisplacedTokenError::TooLate => (
                 Reason::BadRequest,
                 "the token comes too late; send FENCE as the first command after MULTI",
             ),
-            Misplaced::Second => (
+            MisplacedTokenError::Second => (
                 Reason::BadRequest,
                 "the transaction has another token already; for several locks, send one FENCE TOKENS name=token,name=token",
             ),
@@ -64,31 +64,33 @@ impl RedisRules {
     /// The token can't count in this place. Nothing has changed.
     pub(crate) fn present(
         &self,
-        identity: &mut Identity,
-        change: &Change,
-        place: Place,
-    ) -> Result<(), Misplaced> {
-        match place {
-            Place::Outside if !self.takes_tokens_of_connections() => return Err(Misplaced::NoTransaction),
-            Place::Outside => identity.apply(change),
-            _ if !self.has_scope(Scope::Transaction) => identity.apply(change),
+        identity: &mut ConnectionTokens,
+        change: &TokenChange,
+        position: FencePosition,
+    ) -> Result<(), MisplacedTokenError> {
+        match position {
+            FencePosition::Outside if !self.takes_tokens_of_connections() => {
+                return Err(MisplacedTokenError::NoTransaction);
+            }
+            FencePosition::Outside => identity.apply(change),
+            _ if !self.has_scope(TokenScope::Transaction) => identity.apply(change),
             _ if identity.is_of_transaction() && identity.is_repeated_by(change) => {}
-            _ if identity.is_of_transaction() => return Err(Misplaced::Second),
-            Place::Later => return Err(Misplaced::TooLate),
-            Place::First => identity.apply_for_transaction(change),
+            _ if identity.is_of_transaction() => return Err(MisplacedTokenError::Second),
+            FencePosition::Later => return Err(MisplacedTokenError::TooLate),
+            FencePosition::First => identity.apply_for_transaction(change),
         }
         Ok(())
     }
 
     /// Whether a rule that compares tokens has this scope.
-    pub(crate) fn has_scope(&self, scope: Scope) -> bool {
+    pub(crate) fn has_scope(&self, scope: TokenScope) -> bool {
         self.fencing().any(|rule| self.former.scope(rule) == scope)
     }
 
     /// Whether a client may present a token outside a transaction. A rule that only observes must not break
     /// clients that still do.
     pub(crate) fn takes_tokens_of_connections(&self) -> bool {
-        let takes = |rule: &RedisRule| self.former.scope(rule) == Scope::Session || !rule.enforces();
+        let takes = |rule: &RedisRule| self.former.scope(rule) == TokenScope::Session || !rule.enforces();
         self.fencing().any(takes) || self.fencing().next().is_none()
     }
 
@@ -105,28 +107,33 @@ impl RedisRules {
     pub(super) fn narrows_scope(&self, before: &RedisRules) -> bool {
         fn names(rules: &RedisRules) -> HashSet<&str> {
             let all = rules.rules.iter();
-            let narrow = all.filter(|rule| rule.enforces() && rules.former.scope(rule) == Scope::Transaction);
+            let narrow =
+                all.filter(|rule| rule.enforces() && rules.former.scope(rule) == TokenScope::Transaction);
             narrow.map(|rule| &*rule.name).collect()
         }
-        self.has_scope(Scope::Transaction)
-            && before.has_scope(Scope::Session)
+        self.has_scope(TokenScope::Transaction)
+            && before.has_scope(TokenScope::Session)
             && !names(self).is_subset(&names(before))
     }
 
     /// Whether this rule ignores all that the identity presents.
     #[inline]
-    pub(super) fn ignores(&self, rule: &RedisRule, identity: &Identity) -> bool {
-        self.former.scope(rule) == Scope::Transaction && !identity.is_of_transaction()
+    pub(super) fn ignores(&self, rule: &RedisRule, identity: &ConnectionTokens) -> bool {
+        self.former.scope(rule) == TokenScope::Transaction && !identity.is_of_transaction()
     }
 }
 
 impl RedisRule {
     /// Objects to a write of a connection whose token this rule ignores. Its client believes that it is fenced, so
     /// `missing` must not let it pass.
-    pub(super) fn object_to_ignored(&self, fence: &RedisFence, identity: &Identity) -> Option<Objection> {
+    pub(super) fn object_to_ignored(
+        &self,
+        fence: &RedisFence,
+        identity: &ConnectionTokens,
+    ) -> Option<RuleObjection> {
         let (presented, labels) = identity.with_labels(fence.slot);
-        let has_token = presented != Presented::Nothing || labels.tokens.is_some();
-        let fault = Fault::Unreadable(Reason::MissingToken, NEEDS_FENCE);
-        (has_token && self.missing != Missing::Deny).then(|| Objection::new(fault, Some(self)))
+        let has_token = presented != PresentedToken::Nothing || labels.tokens.is_some();
+        let fault = ObjectionKind::Unreadable(Reason::MissingToken, NEEDS_FENCE);
+        (has_token && self.missing != MissingTokenPolicy::Deny).then(|| RuleObjection::new(fault, Some(self)))
     }
 }

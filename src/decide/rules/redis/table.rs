@@ -8,40 +8,40 @@ use std::collections::HashMap;
 
 use smallvec::SmallVec;
 
-use self::options::{Options, is_keyword};
+use self::options::{CommandOptions, is_keyword};
 
 /// All commands of a server.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Table {
+pub struct CommandTable {
     /// The commands with short names, which are most of them: see [`packed`].
-    short: HashMap<u64, Command, foldhash::fast::FixedState>,
-    long: Named,
+    short: HashMap<u64, CommandSpec, foldhash::fast::FixedState>,
+    long: CommandsByName,
 }
 
 /// Commands by their names in lower case.
-type Named = HashMap<Box<[u8]>, Command>;
+type CommandsByName = HashMap<Box<[u8]>, CommandSpec>;
 
 /// A command, or a subcommand.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Command {
+pub struct CommandSpec {
     /// The name in lower case. A subcommand has the name of its command before its own, as `config set`.
     pub name: Box<str>,
     /// The command's flags.
-    pub flags: Flags,
+    pub flags: CommandFlags,
     /// Where the keys stand. Servers before version 7 don't say it.
     pub specs: Box<[KeySpec]>,
     /// The places of the first and the last key, and the step between keys. Servers before version 7 say only
     /// this. All three are 0 if the command has no keys.
     pub range: (i64, i64, i64),
     /// The subcommands.
-    pub below: Named,
+    pub below: CommandsByName,
     /// What is known of every call, if the command has exactly one key and never waits.
-    pub usual: Option<Usual>,
+    pub usual: Option<SingleKeyCommand>,
 }
 
 /// A command that has exactly one key, always in the same place.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Usual {
+pub struct SingleKeyCommand {
     /// The index of the word that is the key.
     pub key: usize,
     /// Whether the command counts as a write.
@@ -52,7 +52,7 @@ pub struct Usual {
 
 /// The flags of a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Flags {
+pub struct CommandFlags {
     /// The command may change data.
     pub write: bool,
     /// The command never changes data.
@@ -67,18 +67,18 @@ pub struct Flags {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeySpec {
     /// Where the search for the keys begins.
-    pub begin: Begin,
+    pub begin: BeginSearch,
     /// Which words are keys, counted from there.
-    pub find: Find,
+    pub find: FindKeys,
     /// How the command uses the keys.
-    pub access: Access,
+    pub access: KeyAccess,
     /// Whether there may be more keys than the server can describe.
     pub incomplete: bool,
 }
 
 /// Where the search for keys begins.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Begin {
+pub enum BeginSearch {
     /// At the word with this index.
     Index(i64),
     /// After this keyword. The search for it starts at the given index. If that is negative, it counts from
@@ -90,7 +90,7 @@ pub enum Begin {
 
 /// Which words are keys, counted from where the search begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Find {
+pub enum FindKeys {
     /// All keys up to the last one.
     Range {
         /// The place of the last key. If it is negative, it counts from the end of the command.
@@ -116,7 +116,7 @@ pub enum Find {
 
 /// How a command uses a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Access {
+pub enum KeyAccess {
     /// The command only reads it.
     Read,
     /// The command may change it.
@@ -126,22 +126,22 @@ pub enum Access {
 }
 
 /// The keys of a command: the index of each, and how it is used.
-type Places = SmallVec<[(usize, Access); 4]>;
+type KeyPositions = SmallVec<[(usize, KeyAccess); 4]>;
 
-/// The result of [`Command::touched`].
+/// The result of [`CommandSpec::touched`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Touched {
+pub enum KeyLookup {
     /// These words are the keys.
-    Keys(Places),
+    Keys(KeyPositions),
     /// The keys are unknown.
     Unclear,
     /// The keys are known when more of the command has come.
     Later,
 }
 
-impl Table {
+impl CommandTable {
     /// Adds a command.
-    pub fn add(&mut self, command: Command) {
+    pub fn add(&mut self, command: CommandSpec) {
         match packed(command.name.as_bytes()) {
             Some(name) => self.short.insert(name, command),
             None => self.long.insert(command.name.as_bytes().into(), command),
@@ -163,8 +163,8 @@ impl Table {
     /// Finds a command by its first two words. If it has subcommands, the second word must name one of them.
     #[inline]
     #[must_use]
-    pub fn find(&self, first: &[u8], second: Option<&[u8]>) -> Option<&Command> {
-        self.top(first)?.called(second)
+    pub fn find(&self, first: &[u8], second: Option<&[u8]>) -> Option<&CommandSpec> {
+        self.top(first)?.resolve(second)
     }
 
     /// Whether there is a command with this first word.
@@ -174,7 +174,7 @@ impl Table {
     }
 
     #[inline]
-    fn top(&self, name: &[u8]) -> Option<&Command> {
+    fn top(&self, name: &[u8]) -> Option<&CommandSpec> {
         match packed(name) {
             Some(name) => self.short.get(&name),
             None => look_up(&self.long, name),
@@ -195,7 +195,7 @@ fn packed(name: &[u8]) -> Option<u64> {
     }))
 }
 
-fn look_up<'t>(commands: &'t Named, name: &[u8]) -> Option<&'t Command> {
+fn look_up<'t>(commands: &'t CommandsByName, name: &[u8]) -> Option<&'t CommandSpec> {
     const NAME_BYTES_MAX: usize = 64;
     if name.len() > NAME_BYTES_MAX {
         return None;
@@ -204,10 +204,10 @@ fn look_up<'t>(commands: &'t Named, name: &[u8]) -> Option<&'t Command> {
     commands.get(&lower[..])
 }
 
-impl Command {
+impl CommandSpec {
     /// The command itself or, if it has subcommands, the one that the second word names.
     #[inline]
-    pub(crate) fn called(&self, second: Option<&[u8]>) -> Option<&Command> {
+    pub(crate) fn resolve(&self, second: Option<&[u8]>) -> Option<&CommandSpec> {
         match second {
             Some(second) if !self.below.is_empty() => look_up(&self.below, second),
             _ => Some(self),
@@ -218,7 +218,7 @@ impl Command {
     /// doesn't call it a read, and it may change some key.
     #[must_use]
     pub fn writes(&self) -> bool {
-        let changes = |spec: &KeySpec| spec.access == Access::Write;
+        let changes = |spec: &KeySpec| spec.access == KeyAccess::Write;
         let has_undescribed_keys = self.specs.is_empty() && (self.flags.movable || self.range.0 > 0);
         // Servers before version 7 flag these neither as reads nor as writes.
         let is_known_read = matches!(&*self.name, "watch" | "spublish" | "ssubscribe" | "sunsubscribe");
@@ -233,55 +233,57 @@ impl Command {
     pub fn is_script(&self) -> bool {
         // A renamed script command is recognized by this: it has no write flag, and a number says how many
         // keys there are.
-        let is_counted = |spec: &KeySpec| matches!(spec.find, Find::Count { .. });
+        let is_counted = |spec: &KeySpec| matches!(spec.find, FindKeys::Count { .. });
         let looks_like_script =
             !self.flags.write && !self.specs.is_empty() && self.specs.iter().all(is_counted);
         matches!(&*self.name, "eval" | "evalsha" | "fcall") || self.writes() && looks_like_script
     }
 
-    /// The key of every call, if the command always has exactly one. [`Command::touched`] then gives the same
+    /// The key of every call, if the command always has exactly one. [`CommandSpec::touched`] then gives the same
     /// for each call.
     #[must_use]
-    pub fn one_key(&self) -> Option<Usual> {
+    pub fn one_key(&self) -> Option<SingleKeyCommand> {
         let write = self.writes();
         let (at, last, step, access) = match &self.specs[..] {
             _ if self.options().is_some() => return None,
             [] if self.flags.movable || self.script_keys().is_some() => return None,
             [] => {
                 let (first, last, step) = self.range;
-                (first, last - first, step, Access::Write)
+                (first, last - first, step, KeyAccess::Write)
             }
             [only] if write && only.incomplete => return None,
             [only] => match (&only.begin, only.find) {
-                (Begin::Index(at), Find::Range { last, step, .. }) => (*at, last, step, only.access),
+                (BeginSearch::Index(at), FindKeys::Range { last, step, .. }) => {
+                    (*at, last, step, only.access)
+                }
                 (_, _) => return None,
             },
             [_, _, ..] => return None,
         };
-        let has_one = last == 0 && step > 0 && at > 0 && access != Access::None && self.below.is_empty();
-        has_one.then_some(Usual {
+        let has_one = last == 0 && step > 0 && at > 0 && access != KeyAccess::None && self.below.is_empty();
+        has_one.then_some(SingleKeyCommand {
             key: usize::try_from(at).ok()?,
             write,
-            changes: self.flags.write || write && access == Access::Write,
+            changes: self.flags.write || write && access == KeyAccess::Write,
         })
     }
 
     /// Which words are keys, in a command of `count` words. `words` are those that have come.
     #[must_use]
-    pub fn touched(&self, words: &[&[u8]], count: usize) -> Touched {
+    pub fn touched(&self, words: &[&[u8]], count: usize) -> KeyLookup {
         if let Some(options) = self.options() {
             return match words.len() == count {
-                true => Touched::Keys(options.keys(words)),
-                false => Touched::Later,
+                true => KeyLookup::Keys(options.keys(words)),
+                false => KeyLookup::Later,
             };
         }
-        let mut keys = Places::new();
+        let mut keys = KeyPositions::new();
         let found = if !self.specs.is_empty() {
             self.find_described(words, count, &mut keys)
         } else if let Some(spec) = self.script_keys() {
             spec.find(words, count, self.writes(), &mut keys)
         } else if self.flags.movable {
-            Err(Touched::Unclear)
+            Err(KeyLookup::Unclear)
         } else if matches!(&*self.name, "config set" | "config") {
             find_evicted(words, count)
         } else {
@@ -290,10 +292,10 @@ impl Command {
         if let Err(unknown) = found {
             return unknown;
         }
-        if self.understates(keys.iter().map(|(_, access)| *access == Access::Write)) {
-            keys.iter_mut().for_each(|(_, access)| *access = Access::Write);
+        if self.understates(keys.iter().map(|(_, access)| *access == KeyAccess::Write)) {
+            keys.iter_mut().for_each(|(_, access)| *access = KeyAccess::Write);
         }
-        Touched::Keys(keys)
+        KeyLookup::Keys(keys)
     }
 
     /// Whether the server calls the command a write, but says of each key of a call that it is only read. All
@@ -304,58 +306,64 @@ impl Command {
 
     /// Whether the key specifications find the keys of each call that is well formed.
     pub(crate) fn is_described_fully(&self) -> bool {
-        let is_whole =
-            |spec: &KeySpec| !spec.incomplete && spec.begin != Begin::Unknown && spec.find != Find::Unknown;
+        let is_whole = |spec: &KeySpec| {
+            !spec.incomplete && spec.begin != BeginSearch::Unknown && spec.find != FindKeys::Unknown
+        };
         !self.specs.is_empty() && self.specs.iter().all(is_whole)
     }
 
-    fn options(&self) -> Option<Options> {
-        self.flags.movable.then(|| Options::of(&self.name))?
+    fn options(&self) -> Option<CommandOptions> {
+        self.flags.movable.then(|| CommandOptions::of(&self.name))?
     }
 
     /// Finds the keys by the key specifications.
-    fn find_described(&self, words: &[&[u8]], count: usize, keys: &mut Places) -> Result<(), Touched> {
+    fn find_described(
+        &self,
+        words: &[&[u8]],
+        count: usize,
+        keys: &mut KeyPositions,
+    ) -> Result<(), KeyLookup> {
         let writes = self.writes();
-        for spec in self.specs.iter().filter(|spec| spec.access != Access::None) {
+        for spec in self.specs.iter().filter(|spec| spec.access != KeyAccess::None) {
             if writes && spec.incomplete {
-                return Err(Touched::Unclear);
+                return Err(KeyLookup::Unclear);
             }
             match spec.find(words, count, writes, keys) {
                 // A command that only reads may leave out a key that can't be found.
-                Err(Touched::Unclear) if !writes => {}
+                Err(KeyLookup::Unclear) if !writes => {}
                 found => found?,
             }
         }
         if !writes {
-            keys.iter_mut().for_each(|(_, access)| *access = Access::Read);
+            keys.iter_mut().for_each(|(_, access)| *access = KeyAccess::Read);
         }
         Ok(())
     }
 
     /// Finds the keys as servers before version 7 describe them.
-    fn find_in_range(&self, words: &[&[u8]], count: usize, keys: &mut Places) -> Result<(), Touched> {
+    fn find_in_range(&self, words: &[&[u8]], count: usize, keys: &mut KeyPositions) -> Result<(), KeyLookup> {
         let (first, last, step) = self.range;
         if first <= 0 {
             return Ok(());
         }
         let last = if last < 0 { count as i64 + last } else { last };
         let access = match self.writes() {
-            true => Access::Write,
-            false => Access::Read,
+            true => KeyAccess::Write,
+            false => KeyAccess::Read,
         };
-        place((first, last, step), access, (words.len(), count), keys)
+        add_positions((first, last, step), access, (words.len(), count), keys)
     }
 
     /// The keys of a script, for servers before version 7. They don't describe them.
     fn script_keys(&self) -> Option<KeySpec> {
         let access = match &*self.name {
-            "eval" | "evalsha" | "fcall" => Access::Write,
-            "eval_ro" | "evalsha_ro" | "fcall_ro" => Access::Read,
+            "eval" | "evalsha" | "fcall" => KeyAccess::Write,
+            "eval_ro" | "evalsha_ro" | "fcall_ro" => KeyAccess::Read,
             _ => return None,
         };
         Some(KeySpec {
-            begin: Begin::Index(2),
-            find: Find::Count {
+            begin: BeginSearch::Index(2),
+            find: FindKeys::Count {
                 count_at: 0,
                 first: 1,
                 step: 1,
@@ -367,15 +375,21 @@ impl Command {
 }
 
 impl KeySpec {
-    /// Adds the keys to `keys`. The error is [`Touched::Unclear`] or [`Touched::Later`].
-    fn find(&self, words: &[&[u8]], count: usize, writes: bool, keys: &mut Places) -> Result<(), Touched> {
-        let mut places = match &self.begin {
-            Begin::Index(index) => return self.find_from(*index, words, count, keys),
-            Begin::Keyword(keyword, from) => after_each(keyword, *from, words, count as i64),
-            Begin::Unknown => return Err(Touched::Unclear),
+    /// Adds the keys to `keys`. The error is [`KeyLookup::Unclear`] or [`KeyLookup::Later`].
+    fn find(
+        &self,
+        words: &[&[u8]],
+        count: usize,
+        writes: bool,
+        keys: &mut KeyPositions,
+    ) -> Result<(), KeyLookup> {
+        let mut positions = match &self.begin {
+            BeginSearch::Index(index) => return self.find_from(*index, words, count, keys),
+            BeginSearch::Keyword(keyword, from) => after_each(keyword, *from, words, count as i64),
+            BeginSearch::Unknown => return Err(KeyLookup::Unclear),
         };
         // The keyword is optional. Without it there are no keys.
-        let Some(first) = places.next().transpose()? else {
+        let Some(first) = positions.next().transpose()? else {
             return Ok(());
         };
         if !writes {
@@ -383,83 +397,89 @@ impl KeySpec {
         }
         // The server describes only the first place, but the command may use another: the first one can be a
         // value that looks like the keyword, or an option that a later one replaces.
-        let mut places: SmallVec<[i64; 4]> = places.collect::<Result<_, _>>()?;
-        places.insert(0, first);
-        if places.len() == 1 || matches!(self.find, Find::Range { last: 0.., .. }) {
-            return places
+        let mut positions: SmallVec<[i64; 4]> = positions.collect::<Result<_, _>>()?;
+        positions.insert(0, first);
+        if positions.len() == 1 || matches!(self.find, FindKeys::Range { last: 0.., .. }) {
+            return positions
                 .iter()
                 .try_for_each(|at| self.find_from(*at, words, count, keys));
         }
         // These keys can reach to the end of the command, so that each later word can be one.
-        let first = places.iter().fold(first, |first, at| first.min(*at));
-        place((first, i64::MAX, 1), self.access, (words.len(), count), keys)
+        let first = positions.iter().fold(first, |first, at| first.min(*at));
+        add_positions((first, i64::MAX, 1), self.access, (words.len(), count), keys)
     }
 
     /// The same, if the search begins at the word `first`.
-    fn find_from(&self, first: i64, words: &[&[u8]], count: usize, keys: &mut Places) -> Result<(), Touched> {
+    fn find_from(
+        &self,
+        first: i64,
+        words: &[&[u8]],
+        count: usize,
+        keys: &mut KeyPositions,
+    ) -> Result<(), KeyLookup> {
         let argc = count as i64;
         let range = match self.find {
-            Find::Range { last, step, .. } if last >= 0 => (first, first.saturating_add(last), step),
-            Find::Range { last, step, limit } => {
+            FindKeys::Range { last, step, .. } if last >= 0 => (first, first.saturating_add(last), step),
+            FindKeys::Range { last, step, limit } => {
                 let words = (argc - first) / limit.max(1);
                 (first, first + words + last, step)
             }
-            Find::Count {
+            FindKeys::Count {
                 count_at,
                 first: offset,
                 step,
             } => {
                 let at = first.saturating_add(count_at);
                 if at < 1 || at >= argc {
-                    return Err(Touched::Unclear);
+                    return Err(KeyLookup::Unclear);
                 }
-                let word = words.get(at as usize).ok_or(Touched::Later)?;
-                let numkeys = number(word).ok_or(Touched::Unclear)?;
+                let word = words.get(at as usize).ok_or(KeyLookup::Later)?;
+                let numkeys = number(word).ok_or(KeyLookup::Unclear)?;
                 let first = first.saturating_add(offset);
                 let last = first.saturating_add((numkeys - 1).saturating_mul(step));
                 if numkeys > 0 && last >= argc {
-                    return Err(Touched::Unclear);
+                    return Err(KeyLookup::Unclear);
                 }
                 (first, last, step)
             }
-            Find::Unknown => return Err(Touched::Unclear),
+            FindKeys::Unknown => return Err(KeyLookup::Unclear),
         };
-        place(range, self.access, (words.len(), count), keys)
+        add_positions(range, self.access, (words.len(), count), keys)
     }
 }
 
 /// `CONFIG SET` names no key. But with a limit on its memory, the server can delete any of them. Before version 7,
 /// the table has only `config`.
-fn find_evicted(words: &[&[u8]], count: usize) -> Result<(), Touched> {
+fn find_evicted(words: &[&[u8]], count: usize) -> Result<(), KeyLookup> {
     let evicts = |name: &&[u8]| is_keyword(name, b"maxmemory") || is_keyword(name, b"maxmemory-policy");
     match words {
-        _ if words.len() < count => Err(Touched::Later),
+        _ if words.len() < count => Err(KeyLookup::Later),
         [_, how, pairs @ ..] if is_keyword(how, b"set") && pairs.iter().step_by(2).any(evicts) => {
-            Err(Touched::Unclear)
+            Err(KeyLookup::Unclear)
         }
         _ => Ok(()),
     }
 }
 
 /// Adds every `step`th word from `first` to `last`, up to the end of the command. It has `count` words, and
-/// `come` of them have come.
-fn place(
+/// `received` of them have come.
+fn add_positions(
     (first, last, step): (i64, i64, i64),
-    access: Access,
-    (come, count): (usize, usize),
-    keys: &mut Places,
-) -> Result<(), Touched> {
+    access: KeyAccess,
+    (received, count): (usize, usize),
+    keys: &mut KeyPositions,
+) -> Result<(), KeyLookup> {
     if first < 1 || step < 1 {
-        return Err(Touched::Unclear);
+        return Err(KeyLookup::Unclear);
     }
     let last = last.min(count as i64 - 1);
     // The last key can stand before the last word of the range: MSET ends with a value, and that need not
     // have come.
-    if last >= first && last - (last - first) % step >= come as i64 {
-        return Err(Touched::Later);
+    if last >= first && last - (last - first) % step >= received as i64 {
+        return Err(KeyLookup::Later);
     }
-    let places = (first..=last).step_by(usize::try_from(step).unwrap_or(usize::MAX));
-    keys.extend(places.map(|at| (at as usize, access)));
+    let positions = (first..=last).step_by(usize::try_from(step).unwrap_or(usize::MAX));
+    keys.extend(positions.map(|at| (at as usize, access)));
     Ok(())
 }
 
@@ -469,7 +489,7 @@ fn after_each(
     from: i64,
     words: &[&[u8]],
     argc: i64,
-) -> impl Iterator<Item = Result<i64, Touched>> {
+) -> impl Iterator<Item = Result<i64, KeyLookup>> {
     let goes_forward = from > 0;
     let (first, last) = match goes_forward {
         true => (from, argc - 2),
@@ -479,7 +499,7 @@ fn after_each(
         let at = if goes_forward { place } else { first + last - place };
         match words.get(at as usize) {
             Some(word) => is_keyword(word, keyword).then_some(Ok(at + 1)),
-            None => Some(Err(Touched::Later)),
+            None => Some(Err(KeyLookup::Later)),
         }
     })
 }

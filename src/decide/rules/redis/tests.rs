@@ -3,7 +3,7 @@
 use super::*;
 use crate::base::{Reason, Token};
 use crate::decide::rules::http::tests::ONLY_READS;
-use crate::decide::rules::{Missing, Mode, Sender};
+use crate::decide::rules::{ClientIdentity, MissingTokenPolicy, RuleMode};
 
 fn pattern(text: &str) -> KeyPattern {
     KeyPattern::parse(text).unwrap()
@@ -41,19 +41,23 @@ fn rules(rules: Vec<RedisRule>) -> RedisRules {
         rule
     });
     RedisRules {
-        former: Former::default(),
+        former: FormerRules::default(),
         rules: rules.collect(),
         unmatched: ONLY_READS,
     }
 }
 
-pub(in crate::decide::rules) fn act<'a>(name: &'a str, write: bool, identity: &'a Identity) -> Act<'a> {
-    Act {
+pub(in crate::decide::rules) fn act<'a>(
+    name: &'a str,
+    write: bool,
+    identity: &'a ConnectionTokens,
+) -> RedisRuleInput<'a> {
+    RedisRuleInput {
         name,
         write,
         undeclared: name == "eval",
         identity,
-        from: Sender::at([127, 0, 0, 1].into()),
+        from: ClientIdentity::at([127, 0, 0, 1].into()),
     }
 }
 
@@ -64,27 +68,31 @@ fn judged(
     name: &str,
     keys: &[(&str, bool)],
     token: Option<&str>,
-) -> (Verdict, Vec<String>) {
-    let mut identity = Identity::default();
+) -> (RedisVerdict, Vec<String>) {
+    let mut identity = ConnectionTokens::default();
     if let Some(token) = token {
-        identity.apply(&rules.read_token(Carrier::Fence, token.as_bytes()).unwrap());
+        identity.apply(
+            &rules
+                .read_token(RedisTokenCarrier::Fence, token.as_bytes())
+                .unwrap(),
+        );
     }
     let write = keys.is_empty() || keys.iter().any(|(_, write)| *write);
-    let act = act(name, write, &identity);
-    let mut notes = Notes::default();
-    let keys = keys.iter().map(|(name, write)| Key {
+    let input = act(name, write, &identity);
+    let mut scratch = RedisScratch::default();
+    let keys = keys.iter().map(|(name, write)| CommandKey {
         name: name.as_bytes(),
         write: *write,
     });
-    let verdict = rules.judge(&act, keys, &mut notes);
-    let names = notes.claims().map(|claim| claim.resource.to_owned()).collect();
+    let verdict = rules.judge(&input, keys, &mut scratch);
+    let names = scratch.claims().map(|claim| claim.resource.to_owned()).collect();
     (verdict, names)
 }
 
-fn reason(verdict: Verdict) -> Option<Reason> {
+fn reason(verdict: RedisVerdict) -> Option<Reason> {
     match verdict {
-        Verdict::Refused(denial) => Some(denial.reason),
-        Verdict::Pass | Verdict::Fenced => None,
+        RedisVerdict::Refused(denial) => Some(denial.reason),
+        RedisVerdict::Pass | RedisVerdict::Fenced => None,
     }
 }
 
@@ -105,7 +113,7 @@ fn a_capture_takes_everything_up_to_the_next_colon() {
         match name {
             Some(name) => assert_eq!(
                 (verdict, &*names),
-                (Verdict::Fenced, &[name.to_owned()][..]),
+                (RedisVerdict::Fenced, &[name.to_owned()][..]),
                 "{key}"
             ),
             None => assert_eq!(reason(verdict), Some(Reason::UnmatchedWrite), "{key}"),
@@ -113,8 +121,8 @@ fn a_capture_takes_everything_up_to_the_next_colon() {
     }
     let exact = pattern("a:{x}:b:{y}");
     let mut captured = Default::default();
-    assert!(exact.take(b"a:1:b:2", &mut captured) && !exact.take(b"a:1:b:2:c", &mut captured));
-    assert!(pattern("{{tag}}:*").take(b"{tag}:", &mut captured));
+    assert!(exact.capture(b"a:1:b:2", &mut captured) && !exact.capture(b"a:1:b:2:c", &mut captured));
+    assert!(pattern("{{tag}}:*").capture(b"{tag}:", &mut captured));
     for bad in ["", "a*b", "a{", "a}", "{a}{b}", "{a}:{a}", "{}", "{a b}"] {
         assert!(KeyPattern::parse(bad).is_err(), "{bad}");
     }
@@ -126,15 +134,15 @@ fn a_command_is_refused_if_no_rule_takes_a_key_that_it_writes() {
     let (verdict, _) = judged(&orders, "mset", &[("orders:1", true), ("x", true)], Some("3"));
     assert_eq!(reason(verdict), Some(Reason::UnmatchedWrite));
     let (verdict, names) = judged(&orders, "copy", &[("x", false), ("orders:1", true)], Some("3"));
-    assert_eq!((verdict, names.len()), (Verdict::Fenced, 1));
+    assert_eq!((verdict, names.len()), (RedisVerdict::Fenced, 1));
     let (verdict, names) = judged(&orders, "get", &[("orders:1", false)], None);
     assert_eq!(
         (verdict, names.len()),
-        (Verdict::Pass, 0),
+        (RedisVerdict::Pass, 0),
         "a read without a token"
     );
     let (verdict, names) = judged(&orders, "get", &[("orders:1", false)], Some("3"));
-    assert_eq!((verdict, names.len()), (Verdict::Fenced, 1));
+    assert_eq!((verdict, names.len()), (RedisVerdict::Fenced, 1));
 }
 
 #[test]
@@ -145,7 +153,7 @@ fn a_resource_named_twice_counts_once() {
     names.sort();
     assert_eq!(
         (verdict, names.join(" ")),
-        (Verdict::Fenced, "orders/1 orders/2".into())
+        (RedisVerdict::Fenced, "orders/1 orders/2".into())
     );
 }
 
@@ -156,12 +164,12 @@ fn writes_without_a_token_pass_if_the_rule_allows_it() {
         all.terms.missing = missing;
         rules(vec![all])
     };
-    let (verdict, _) = judged(&with(Missing::Deny), "set", &[("k", true)], None);
+    let (verdict, _) = judged(&with(MissingTokenPolicy::Deny), "set", &[("k", true)], None);
     assert_eq!(reason(verdict), Some(Reason::MissingToken));
-    let (verdict, names) = judged(&with(Missing::Pass), "set", &[("k", true)], None);
+    let (verdict, names) = judged(&with(MissingTokenPolicy::Pass), "set", &[("k", true)], None);
     assert_eq!(
         (verdict, names.len()),
-        (Verdict::Fenced, 1),
+        (RedisVerdict::Fenced, 1),
         "older than every token"
     );
 }
@@ -180,7 +188,7 @@ fn a_write_without_keys_needs_a_rule_for_its_name() {
         ("eval", false),
     ] {
         let (verdict, _) = judged(&set, name, &[], Some("3"));
-        assert_eq!(verdict == Verdict::Fenced, ok, "{name}");
+        assert_eq!(verdict == RedisVerdict::Fenced, ok, "{name}");
     }
     let scripts = RedisRule {
         undeclared_keys: true,
@@ -201,7 +209,7 @@ fn a_write_without_keys_needs_a_rule_for_its_name() {
 #[test]
 fn a_denying_rule_leaves_reads_to_the_next_rule() {
     let mut deny = rule(Some("conf:*"), "x");
-    (deny.terms.action, deny.fences) = (Action::Deny, Box::default());
+    (deny.terms.action, deny.fences) = (RuleAction::Deny, Box::default());
     let set = rules(vec![deny, rule(Some("*"), "all")]);
     let (verdict, _) = judged(&set, "set", &[("conf:a", true)], Some("3"));
     assert_eq!(reason(verdict), Some(Reason::NotAllowed));
@@ -211,49 +219,59 @@ fn a_denying_rule_leaves_reads_to_the_next_rule() {
 #[test]
 fn an_observing_rule_refuses_nothing_and_has_claims_of_its_own() {
     let mut observing = rule(Some("a*"), "a");
-    observing.terms.mode = Mode::Observe;
+    observing.terms.mode = RuleMode::Observe;
     let set = rules(vec![observing, rule(Some("b*"), "b")]);
     let (verdict, _) = judged(&set, "set", &[("a", true)], None);
-    assert_eq!(verdict, Verdict::Pass);
+    assert_eq!(verdict, RedisVerdict::Pass);
     let (verdict, names) = judged(&set, "mset", &[("a", true), ("b", true)], Some("1"));
-    assert_eq!((verdict, names.len()), (Verdict::Fenced, 2));
+    assert_eq!((verdict, names.len()), (RedisVerdict::Fenced, 2));
 }
 
 #[test]
 fn the_latest_token_counts_and_a_name_without_a_token_removes_the_one_before() {
     let set = rules(vec![rule(Some("*"), "all")]);
-    let mut identity = Identity::default();
-    let tell = |identity: &mut Identity, carrier, text: &str| {
+    let mut identity = ConnectionTokens::default();
+    let tell = |identity: &mut ConnectionTokens, carrier, text: &str| {
         set.read_token(carrier, text.as_bytes())
             .map(|change| identity.apply(&change))
     };
-    tell(&mut identity, Carrier::Name, "app;fencing-token=33").unwrap();
-    assert_eq!(identity.presents(0), Presented::Token(Token(33), Carrier::Name));
-    tell(&mut identity, Carrier::Fence, "34").unwrap();
-    tell(&mut identity, Carrier::Name, "app").unwrap();
-    assert_eq!(identity.presents(0), Presented::Token(Token(34), Carrier::Fence));
-    tell(&mut identity, Carrier::Name, "fencing-token=35,x").unwrap();
-    tell(&mut identity, Carrier::User, "fencing-token=36").unwrap();
+    tell(&mut identity, RedisTokenCarrier::Name, "app;fencing-token=33").unwrap();
     assert_eq!(
         identity.presents(0),
-        Presented::Token(Token(35), Carrier::Name),
+        PresentedToken::Token(Token(33), RedisTokenCarrier::Name)
+    );
+    tell(&mut identity, RedisTokenCarrier::Fence, "34").unwrap();
+    tell(&mut identity, RedisTokenCarrier::Name, "app").unwrap();
+    assert_eq!(
+        identity.presents(0),
+        PresentedToken::Token(Token(34), RedisTokenCarrier::Fence)
+    );
+    tell(&mut identity, RedisTokenCarrier::Name, "fencing-token=35,x").unwrap();
+    tell(&mut identity, RedisTokenCarrier::User, "fencing-token=36").unwrap();
+    assert_eq!(
+        identity.presents(0),
+        PresentedToken::Token(Token(35), RedisTokenCarrier::Name),
         "a user's name only counts with a pattern"
     );
-    tell(&mut identity, Carrier::Name, "app").unwrap();
-    assert_eq!(identity.presents(0), Presented::Nothing);
+    tell(&mut identity, RedisTokenCarrier::Name, "app").unwrap();
+    assert_eq!(identity.presents(0), PresentedToken::Nothing);
     for bad in [
         "fencing-token=",
         "fencing-token=x",
         "fencing-token=1 fencing-token=2",
         "a-fencing-token=01",
     ] {
-        assert_eq!(tell(&mut identity, Carrier::Name, bad), Err(NoToken), "{bad}");
+        assert_eq!(
+            tell(&mut identity, RedisTokenCarrier::Name, bad),
+            Err(NoTokenError),
+            "{bad}"
+        );
     }
-    assert!(tell(&mut identity, Carrier::Name, "xfencing-token=1").is_ok());
-    assert_eq!(identity.presents(0), Presented::Nothing);
+    assert!(tell(&mut identity, RedisTokenCarrier::Name, "xfencing-token=1").is_ok());
+    assert_eq!(identity.presents(0), PresentedToken::Nothing);
 }
 
-fn spec(begin: Begin, find: Find, access: Access) -> KeySpec {
+fn spec(begin: BeginSearch, find: FindKeys, access: KeyAccess) -> KeySpec {
     KeySpec {
         begin,
         find,
@@ -262,49 +280,56 @@ fn spec(begin: Begin, find: Find, access: Access) -> KeySpec {
     }
 }
 
-fn range(last: i64, step: i64, limit: i64) -> Find {
-    Find::Range { last, step, limit }
+fn range(last: i64, step: i64, limit: i64) -> FindKeys {
+    FindKeys::Range { last, step, limit }
 }
 
-fn command(name: &str, flags: Flags, specs: Vec<KeySpec>) -> Command {
-    Command {
+fn command(name: &str, flags: CommandFlags, specs: Vec<KeySpec>) -> CommandSpec {
+    CommandSpec {
         name: name.into(),
         flags,
         specs: specs.into(),
-        ..Command::default()
+        ..CommandSpec::default()
     }
 }
 
-const WRITE: Flags = Flags {
+const WRITE: CommandFlags = CommandFlags {
     write: true,
     readonly: false,
     blocking: false,
     movable: false,
 };
-const READ: Flags = Flags {
+const READ: CommandFlags = CommandFlags {
     write: false,
     readonly: true,
     ..WRITE
 };
-const NEITHER: Flags = Flags {
+const NEITHER: CommandFlags = CommandFlags {
     write: false,
     ..WRITE
 };
 
 #[test]
 fn a_usual_command_has_its_one_key_in_every_call() {
-    use Access::{None as Nothing, Read, Write};
-    let counted = Find::Count {
+    use KeyAccess::{None as Nothing, Read, Write};
+    let counted = FindKeys::Count {
         count_at: 0,
         first: 1,
         step: 1,
     };
-    let begins = [Begin::Index(1), Begin::Index(2), Begin::Index(0), Begin::Unknown];
+    let begins = [
+        BeginSearch::Index(1),
+        BeginSearch::Index(2),
+        BeginSearch::Index(0),
+        BeginSearch::Unknown,
+    ];
     let begins = begins
         .into_iter()
-        .chain([Begin::Keyword(b"K".as_slice().into(), 1)]);
+        .chain([BeginSearch::Keyword(b"K".as_slice().into(), 1)]);
     let finds = [range(0, 1, 0), range(0, 0, 0), range(1, 1, 0), range(-1, 1, 0)];
-    let finds = finds.into_iter().chain([range(-1, 1, 2), counted, Find::Unknown]);
+    let finds = finds
+        .into_iter()
+        .chain([range(-1, 1, 2), counted, FindKeys::Unknown]);
     let mut commands = Vec::new();
     for (begin, find) in begins.flat_map(|begin| finds.clone().map(move |find| (begin.clone(), find))) {
         for access in [Read, Write, Nothing] {
@@ -317,8 +342,8 @@ fn a_usual_command_has_its_one_key_in_every_call() {
             }
         }
     }
-    commands.push(vec![spec(Begin::Index(1), range(0, 1, 0), Write); 2]);
-    let mut commands: Vec<Command> = commands
+    commands.push(vec![spec(BeginSearch::Index(1), range(0, 1, 0), Write); 2]);
+    let mut commands: Vec<CommandSpec> = commands
         .into_iter()
         .flat_map(|specs| [WRITE, READ, NEITHER].map(|flags| command("get", flags, specs.clone())))
         .collect();
@@ -331,8 +356,8 @@ fn a_usual_command_has_its_one_key_in_every_call() {
         (-1, -1, 1),
     ] {
         for (name, movable) in [("set", false), ("set", true), ("watch", false), ("eval", false)] {
-            let flags = Flags { movable, ..NEITHER };
-            commands.push(Command {
+            let flags = CommandFlags { movable, ..NEITHER };
+            commands.push(CommandSpec {
                 range,
                 ..command(name, flags, vec![])
             });
@@ -349,7 +374,7 @@ fn a_usual_command_has_its_one_key_in_every_call() {
         assert_eq!(one.write, command.writes(), "{command:?}");
         for count in one.key + 1..=words.len() {
             let access = if one.changes { Write } else { Read };
-            let Touched::Keys(keys) = command.touched(&words[..count], count) else {
+            let KeyLookup::Keys(keys) = command.touched(&words[..count], count) else {
                 panic!("{command:?}: its key can't be told");
             };
             let keys = keys
@@ -367,7 +392,7 @@ fn a_usual_command_has_its_one_key_in_every_call() {
 
 #[test]
 fn similar_names_are_different_commands() {
-    let mut table = Table::default();
+    let mut table = CommandTable::default();
     let names = ["get", "getset", "get8byte", "get9bytes", "a.very.long.name"];
     names
         .iter()
@@ -395,7 +420,7 @@ fn similar_names_are_different_commands() {
 
 #[test]
 fn command_names_ignore_letter_case() {
-    let mut table = Table::default();
+    let mut table = CommandTable::default();
     let mut config = command("config", NEITHER, vec![]);
     config
         .below
@@ -438,13 +463,13 @@ fn if_two_rules_name_a_resource_the_smaller_step_counts() {
     };
     for steps in [[Some(5), Some(100)], [Some(100), Some(5)], [None, Some(5)]] {
         let rules = rules(vec![step("a:{id}", steps[0]), step("b:{id}", steps[1])]);
-        let mut identity = Identity::default();
-        identity.apply(&rules.read_token(Carrier::Fence, b"34").unwrap());
-        let act = act("mset", true, &identity);
-        let keys = [&b"a:1"[..], b"b:1"].map(|name| Key { name, write: true });
-        let mut notes = Notes::default();
-        rules.judge(&act, keys.into_iter(), &mut notes);
-        let claim = notes.only_claim().unwrap();
+        let mut identity = ConnectionTokens::default();
+        identity.apply(&rules.read_token(RedisTokenCarrier::Fence, b"34").unwrap());
+        let input = act("mset", true, &identity);
+        let keys = [&b"a:1"[..], b"b:1"].map(|name| CommandKey { name, write: true });
+        let mut scratch = RedisScratch::default();
+        rules.judge(&input, keys.into_iter(), &mut scratch);
+        let claim = scratch.only_claim().unwrap();
         let fence = &rules.rules[claim.rule].fences[claim.fence];
         assert_eq!(fence.max_step, Some(5), "{steps:?}");
     }

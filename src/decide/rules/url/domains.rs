@@ -2,32 +2,32 @@
 
 use std::net::Ipv4Addr;
 
-use super::host::Host;
+use super::host::HostPort;
 
 /// The names below which a store takes buckets in the host name. They are in small letters, and the longest
 /// comes first.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Domains(Box<[Box<str>]>);
+pub struct S3Domains(Box<[Box<str>]>);
 
 /// A host, taken apart.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Address<'h> {
+pub(crate) struct S3Address<'h> {
     /// `None` if the bucket is in the path.
     pub(crate) bucket: Option<&'h str>,
     /// The host of the same request in path style.
     pub(crate) host: &'h str,
 }
 
-impl Domains {
-    /// The names must come from [`Domains::parse_one`].
-    pub(crate) fn new(mut names: Vec<Box<str>>) -> Domains {
+impl S3Domains {
+    /// The names must come from [`S3Domains::parse_one`].
+    pub(crate) fn new(mut names: Vec<Box<str>>) -> S3Domains {
         names.sort_by_key(|name| std::cmp::Reverse(name.len()));
-        Domains(names.into())
+        S3Domains(names.into())
     }
 
     /// Reads one name of the configuration. A port doesn't count.
     pub(crate) fn parse_one(text: &str) -> Result<Box<str>, String> {
-        let read = |text| Host::read(text).map(|host| host.name().to_ascii_lowercase());
+        let read = |text| HostPort::read(text).map(|host| host.name().to_ascii_lowercase());
         let place = text.split_once("://").map_or(text, |(_, rest)| rest);
         let place = place.split('/').next().unwrap_or_default();
         let bare = place.rsplit('@').next().unwrap_or_default();
@@ -50,7 +50,7 @@ impl Domains {
     }
 
     /// Whether both find the same bucket in each host that neither refuses.
-    pub(crate) fn agree_with(&self, other: &Domains) -> bool {
+    pub(crate) fn agree_with(&self, other: &S3Domains) -> bool {
         self.0
             .iter()
             .chain(&other.0)
@@ -73,8 +73,8 @@ impl Domains {
     /// # Errors
     /// The gate doesn't know how the store reads this host.
     #[inline]
-    pub(crate) fn read<'h>(&self, text: &'h str) -> Result<Address<'h>, &'static str> {
-        let in_path = Ok(Address {
+    pub(crate) fn read<'h>(&self, text: &'h str) -> Result<S3Address<'h>, &'static str> {
+        let in_path = Ok(S3Address {
             bucket: None,
             host: text,
         });
@@ -89,7 +89,7 @@ impl Domains {
             }
             if let Some(bucket) = bucket_below(name, domain) {
                 return match is_host_bucket(bucket) {
-                    true => Ok(Address {
+                    true => Ok(S3Address {
                         bucket: Some(bucket),
                         host: &text[bucket.len() + 1..],
                     }),
@@ -141,11 +141,11 @@ const ODD_SPELLING: &str =
 
 #[cfg(test)]
 mod tests {
-    use super::{Domains, ODD_SPELLING, UNKNOWN};
+    use super::{ODD_SPELLING, S3Domains, UNKNOWN};
 
     #[test]
     fn a_host_names_a_bucket_only_in_the_spelling_that_all_stores_read_alike() {
-        let domains = Domains::new(vec!["s3.test".into(), "eu.s3.test".into()]);
+        let domains = S3Domains::new(vec!["s3.test".into(), "eu.s3.test".into()]);
         for (host, wanted) in [
             ("s3.test", Ok(None)),
             ("S3.Test.:9000", Ok(None)),
@@ -175,14 +175,14 @@ mod tests {
 
     #[test]
     fn a_domain_is_a_host_name() {
-        assert_eq!(Domains::parse_one("S3.test.:9000").as_deref(), Ok("s3.test"));
+        assert_eq!(S3Domains::parse_one("S3.test.:9000").as_deref(), Ok("s3.test"));
         for text in ["*.s3.test", ".s3.test", "https://u:secret@s3.test/"] {
-            let error = Domains::parse_one(text).unwrap_err();
+            let error = S3Domains::parse_one(text).unwrap_err();
             assert!(
                 error.contains("\"s3.test\"") && !error.contains("secret"),
                 "{error}"
             );
         }
-        assert!(Domains::parse_one("s3 test").is_err());
+        assert!(S3Domains::parse_one("s3 test").is_err());
     }
 }

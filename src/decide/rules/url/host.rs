@@ -10,28 +10,28 @@ use crate::base::field::same_variable;
 
 /// The name or address of a host, and its port.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Host<'a> {
-    name: Name<'a>,
+pub(crate) struct HostPort<'a> {
+    name: HostName<'a>,
     pub(crate) port: Option<u16>,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Name<'a> {
+enum HostName<'a> {
     /// A name without its final dot, or an IPv4 address.
     Plain(&'a str),
     V6(Ipv6Addr),
 }
 
-/// Header fields that some backends prefer to `Host`.
+/// Header fields that some backends prefer to `HostPort`.
 const STANDS_FOR_HOST: [&str; 3] = ["x-forwarded-host", "x-original-host", "x-host"];
 
-impl<'a> Host<'a> {
+impl<'a> HostPort<'a> {
     /// Reads `NAME` or `[ADDRESS]`, with or without `:PORT`; `None` for anything else.
-    pub(crate) fn read(text: &'a str) -> Option<Host<'a>> {
+    pub(crate) fn read(text: &'a str) -> Option<HostPort<'a>> {
         let (name, rest) = match text.strip_prefix('[') {
             Some(inside) => {
                 let (address, rest) = inside.split_once(']')?;
-                (Name::V6(address.parse().ok()?), rest)
+                (HostName::V6(address.parse().ok()?), rest)
             }
             None => {
                 let (name, rest) = text.split_at(text.find(':').unwrap_or(text.len()));
@@ -42,34 +42,34 @@ impl<'a> Host<'a> {
                 if name.is_empty() || has_odd_dots || !name.bytes().all(is_plain) {
                     return None;
                 }
-                (Name::Plain(name), rest)
+                (HostName::Plain(name), rest)
             }
         };
         let port = match rest {
             "" => None,
             rest => Some(rest.strip_prefix(':')?.parse().ok()?),
         };
-        Some(Host { name, port })
+        Some(HostPort { name, port })
     }
 
     /// Whether both are the same host. Ports don't count.
-    pub(crate) fn same_name(&self, other: &Host<'_>) -> bool {
+    pub(crate) fn same_name(&self, other: &HostPort<'_>) -> bool {
         match (self.name, other.name) {
-            (Name::Plain(a), Name::Plain(b)) => a.eq_ignore_ascii_case(b),
-            (Name::V6(a), Name::V6(b)) => a == b,
+            (HostName::Plain(a), HostName::Plain(b)) => a.eq_ignore_ascii_case(b),
+            (HostName::V6(a), HostName::V6(b)) => a == b,
             (_, _) => false,
         }
     }
 
     /// Whether both are the same host and port. The default ports equal a missing port.
-    pub(crate) fn same_place(&self, other: &Host<'_>) -> bool {
-        let port = |host: &Host<'_>| host.port.filter(|port| !is_default(*port));
+    pub(crate) fn same_authority(&self, other: &HostPort<'_>) -> bool {
+        let port = |host: &HostPort<'_>| host.port.filter(|port| !is_default(*port));
         self.same_name(other) && port(self) == port(other)
     }
 
     /// Whether this is a subdomain of `domain`, at any depth.
-    pub(crate) fn is_below(&self, domain: &Host<'_>) -> bool {
-        let (Name::Plain(name), Name::Plain(domain)) = (self.name, domain.name) else {
+    pub(crate) fn is_below(&self, domain: &HostPort<'_>) -> bool {
+        let (HostName::Plain(name), HostName::Plain(domain)) = (self.name, domain.name) else {
             return false;
         };
         let at = name.len().checked_sub(domain.len());
@@ -82,8 +82,8 @@ impl<'a> Host<'a> {
     /// The name without the final dot and the port, in the letter case in which it was written.
     pub(crate) fn name(&self) -> Cow<'a, str> {
         match self.name {
-            Name::Plain(name) => name.into(),
-            Name::V6(address) => format!("[{address}]").into(),
+            HostName::Plain(name) => name.into(),
+            HostName::V6(address) => format!("[{address}]").into(),
         }
     }
 
@@ -98,20 +98,20 @@ pub(crate) fn is_default(port: u16) -> bool {
     matches!(port, 80 | 443)
 }
 
-/// The hosts in fields that some backends prefer to `Host`. `None` is a field that can't be read as a host.
-pub(crate) fn others<'a>(fields: &'a [Header<'a>]) -> impl Iterator<Item = Option<Host<'a>>> {
+/// The hosts in fields that some backends prefer to `HostPort`. `None` is a field that can't be read as a host.
+pub(crate) fn others<'a>(fields: &'a [Header<'a>]) -> impl Iterator<Item = Option<HostPort<'a>>> {
     fields
         .iter()
         .filter(|field| STANDS_FOR_HOST.iter().any(|name| same_variable(field.name, name)))
-        .map(|field| Host::read(std::str::from_utf8(field.value).ok()?.trim_matches([' ', '\t'])))
+        .map(|field| HostPort::read(std::str::from_utf8(field.value).ok()?.trim_matches([' ', '\t'])))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Host;
+    use super::HostPort;
 
-    fn read(text: &str) -> Host<'_> {
-        Host::read(text).unwrap()
+    fn read(text: &str) -> HostPort<'_> {
+        HostPort::read(text).unwrap()
     }
 
     #[test]
@@ -129,7 +129,7 @@ mod tests {
         for bad in [
             "", ".", "a..", "a..b", ":80", "a b", "a:b", "a:", "[::1", "[x]", "[::1]x", "u@a", "a/b",
         ] {
-            assert!(Host::read(bad).is_none(), "{bad:?}");
+            assert!(HostPort::read(bad).is_none(), "{bad:?}");
         }
     }
 
@@ -142,7 +142,7 @@ mod tests {
             ("a.test", "b.test", false),
             ("[::1]", "[0::1]", true),
         ] {
-            assert_eq!(read(a).same_place(&read(b)), same, "{a} {b}");
+            assert_eq!(read(a).same_authority(&read(b)), same, "{a} {b}");
         }
     }
 

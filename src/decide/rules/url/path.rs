@@ -4,13 +4,13 @@
 //! backend could make of an ambiguous path, so that the caller can find out whether a rule could match it.
 //! This module knows no rules.
 //!
-//! With [`Paths::Lenient`], a path may have empty segments and encoded slashes (`%2F`). A backend may keep
+//! With [`PathStrictness::Lenient`], a path may have empty segments and encoded slashes (`%2F`). A backend may keep
 //! them, drop the empty segments or decode the slashes, and each way gives another number of segments.
 //! Therefore a path has two parts:
 //!
 //! - The *firm* segments stand before the first empty segment and the first encoded slash. All backends read them alike, so
 //!   only these segments are compared, and only these can name a resource.
-//! - Of the rest, the [`Tail`], only the smallest and the largest possible number of segments are known.
+//! - Of the rest, the [`PathTail`], only the smallest and the largest possible number of segments are known.
 //!
 //! A pattern matches if all of its segments except `{*rest}` are firm, and every backend finds something for
 //! `{*rest}`. It does not match if no backend could find a path that fits it. In all other cases the request
@@ -29,7 +29,7 @@ use smallvec::SmallVec;
 
 /// Which paths are accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Paths {
+pub enum PathStrictness {
     /// Only paths that every backend reads in the same way.
     Strict,
     /// Also paths with empty segments or encoded slashes, if no rule looks at these. All paths, if no rule has one.
@@ -38,7 +38,7 @@ pub enum Paths {
 
 /// The segments of a path. The buffers are used again for each request.
 #[derive(Debug, Default)]
-pub(crate) struct Segments {
+pub(crate) struct PathSegments {
     /// The bytes of an encoded path, until they are checked.
     pub(crate) decoded: Vec<u8>,
     /// The decoded firm part of the path.
@@ -46,19 +46,19 @@ pub(crate) struct Segments {
     /// Where each firm segment stands in `text`.
     pub(crate) firm: SmallVec<[Range<usize>; 12]>,
     /// What follows the firm segments. A strict path has no tail.
-    pub(crate) tail: Option<Tail>,
+    pub(crate) tail: Option<PathTail>,
     /// The places in `text` of the characters that were percent-encoded without need.
     pub(crate) escaped: Vec<usize>,
     /// `%2F` is a character of its segment.
     pub(crate) keeps_slashes: bool,
     /// It is a bucket and a key of S3.
     pub(crate) is_key: bool,
-    pub(crate) backslashes: Backslashes,
+    pub(crate) backslashes: BackslashMode,
 }
 
 /// How the backslashes in the keys of one request to S3 are read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Backslashes {
+pub(crate) enum BackslashMode {
     /// As ordinary characters. No key has had one so far.
     #[default]
     Unseen,
@@ -70,12 +70,12 @@ pub(crate) enum Backslashes {
 
 /// How many segments can follow the firm segments, depending on the backend.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Tail {
+pub(crate) struct PathTail {
     pub(crate) least: usize,
     pub(crate) most: usize,
 }
 
-impl Segments {
+impl PathSegments {
     /// The number of firm segments. A trailing slash adds none.
     pub(crate) fn count(&self) -> usize {
         self.firm.len()
@@ -96,7 +96,7 @@ impl Segments {
         path.clone_into(&mut self.text);
         self.firm.clear();
         self.escaped.clear();
-        self.tail = Some(Tail {
+        self.tail = Some(PathTail {
             least: 0,
             most: path.len(),
         });
@@ -107,7 +107,7 @@ impl Segments {
 ///
 /// # Errors
 /// What a backend could read in another way.
-pub(crate) fn read(path: &str, paths: Paths, into: &mut Segments) -> Result<(), &'static str> {
+pub(crate) fn read(path: &str, paths: PathStrictness, into: &mut PathSegments) -> Result<(), &'static str> {
     into.firm.clear();
     into.text.clear();
     into.escaped.clear();
@@ -116,8 +116,8 @@ pub(crate) fn read(path: &str, paths: Paths, into: &mut Segments) -> Result<(), 
         return Err("the target is not a path that starts with a slash");
     }
     let tail = match paths {
-        Paths::Strict => None,
-        Paths::Lenient => tail_start(path),
+        PathStrictness::Strict => None,
+        PathStrictness::Lenient => tail_start(path),
     };
     let Some(start) = tail else {
         return read_firm(path, into);
@@ -136,8 +136,8 @@ pub(crate) fn read(path: &str, paths: Paths, into: &mut Segments) -> Result<(), 
 /// As for [`read`]. Dots between encoded slashes are refused too, because a store may make a file's path of the segment.
 pub(crate) fn read_with_kept_slashes(
     path: &str,
-    paths: Paths,
-    into: &mut Segments,
+    paths: PathStrictness,
+    into: &mut PathSegments,
 ) -> Result<(), &'static str> {
     if !path.as_bytes().windows(3).any(is_encoded_slash) {
         return read(path, paths, into);
@@ -158,7 +158,7 @@ fn is_encoded_slash(bytes: &[u8]) -> bool {
     bytes.eq_ignore_ascii_case(b"%2f")
 }
 
-fn read_firm(path: &str, into: &mut Segments) -> Result<(), &'static str> {
+fn read_firm(path: &str, into: &mut PathSegments) -> Result<(), &'static str> {
     if is_plain(path.as_bytes()) {
         into.text.push_str(path);
     } else {
@@ -187,7 +187,7 @@ fn needs_no_encoding(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@".contains(&byte)
 }
 
-fn read_tail(tail: &str, decoded: &mut Vec<u8>) -> Result<Tail, &'static str> {
+fn read_tail(tail: &str, decoded: &mut Vec<u8>) -> Result<PathTail, &'static str> {
     decode(tail, true, decoded)?;
     std::str::from_utf8(decoded).map_err(|_| NOT_UTF8)?;
     let (mut most, mut filled) = (0, 0);
@@ -200,7 +200,7 @@ fn read_tail(tail: &str, decoded: &mut Vec<u8>) -> Result<Tail, &'static str> {
     }
     // A backend that doesn't decode slashes, and drops empty segments, may find even fewer.
     let undecoded = tail.split('/').filter(|segment| !segment.is_empty()).count();
-    Ok(Tail {
+    Ok(PathTail {
         least: undecoded.min(filled),
         most,
     })

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use super::{Claims, Fault, Merged, Objection, Observer, Verdict, most_severe};
+use super::{MergedClaim, ObjectionKind, ObservingRule, RequestClaims, RuleObjection, Verdict, most_severe};
 use crate::base::Token;
-use crate::decide::rules::Mode;
+use crate::decide::rules::RuleMode;
 
-impl Claims {
+impl RequestClaims {
     /// The verdict on all that was told so far.
     #[inline]
     pub(crate) fn verdict(&self) -> Verdict {
@@ -23,7 +23,7 @@ impl Claims {
     }
 
     /// Why the request is refused, or why the first rule that observes would refuse it.
-    pub(crate) fn objection(&self) -> Option<Objection> {
+    pub(crate) fn objection(&self) -> Option<RuleObjection> {
         match self.verdict() {
             Verdict::Refuse(objection) => Some(objection),
             Verdict::Pass | Verdict::Observe | Verdict::Compare => {
@@ -36,13 +36,13 @@ impl Claims {
     #[inline]
     pub(crate) fn needs_body(&self) -> bool {
         self.refusal
-            .is_some_and(|objection| objection.fault == Fault::NeedsBody)
+            .is_some_and(|objection| objection.kind == ObjectionKind::NeedsBody)
     }
 
     /// An objection in words, with the parts of the request that it is about.
-    pub(crate) fn detail(&self, objection: Objection) -> &str {
-        let worded = self.words.iter().find(|(noted, _)| *noted == objection);
-        worded.map_or(objection.detail(), |(_, words)| words)
+    pub(crate) fn detail(&self, objection: RuleObjection) -> &str {
+        let detailed = self.details.iter().find(|(recorded, _)| *recorded == objection);
+        detailed.map_or(objection.detail(), |(_, words)| words)
     }
 
     /// Whether a read passes without a comparison, because the client's tokens come from other locks.
@@ -51,18 +51,18 @@ impl Claims {
     }
 
     /// The rules that only observe, and have a claim or an objection.
-    pub(crate) fn observers(&self) -> impl Iterator<Item = Observer> {
-        self.observers.iter().map(|observer| Observer {
+    pub(crate) fn observers(&self) -> impl Iterator<Item = ObservingRule> {
+        self.observers.iter().map(|observer| ObservingRule {
             objection: self.with_conflicts(observer.objection, observer.rule),
             ..*observer
         })
     }
 
-    /// The claims that one of [`Claims::observers`] compares.
-    pub(crate) fn observed_by(&self, observer: Observer) -> impl Iterator<Item = Merged<'_>> {
+    /// The claims that one of [`RequestClaims::observers`] compares.
+    pub(crate) fn observed_by(&self, observer: ObservingRule) -> impl Iterator<Item = MergedClaim<'_>> {
         let is_alone = self.observers.len() == 1;
         self.all().filter(move |claim| {
-            claim.mode == Mode::Observe && (is_alone || Some(claim.rule) == observer.rule)
+            claim.mode == RuleMode::Observe && (is_alone || Some(claim.rule) == observer.rule)
         })
     }
 
@@ -72,7 +72,7 @@ impl Claims {
         self.meets_enforcing_rule && !self.writes_unmatched && !self.is_observed()
     }
 
-    /// Whether there are any [`Claims::observers`].
+    /// Whether there are any [`RequestClaims::observers`].
     #[inline]
     pub(crate) fn is_observed(&self) -> bool {
         !self.observers.is_empty()
@@ -94,8 +94,9 @@ impl Claims {
 
     /// Whether the request may change something without a token that an enforcing rule compares.
     pub(crate) fn writes_without_token(&self) -> bool {
-        let is_loose =
-            |claim: Merged<'_>| claim.write && (claim.token.is_none() || claim.mode == Mode::Observe);
+        let is_loose = |claim: MergedClaim<'_>| {
+            claim.write && (claim.token.is_none() || claim.mode == RuleMode::Observe)
+        };
         self.writes_unmatched || self.writes_exempt || self.all().any(is_loose) || self.objection().is_some()
     }
 
@@ -125,20 +126,20 @@ impl Claims {
     /// One claim for each resource, in the order in which the request names them. A resource that rules of
     /// both modes name has two.
     #[inline]
-    pub(crate) fn all(&self) -> impl ExactSizeIterator<Item = Merged<'_>> + Clone {
+    pub(crate) fn all(&self) -> impl ExactSizeIterator<Item = MergedClaim<'_>> + Clone {
         self.resources.iter().map(|(name, terms)| terms.on(name))
     }
 
-    /// The claim with this index in [`Claims::all`].
+    /// The claim with this index in [`RequestClaims::all`].
     #[inline]
-    pub(crate) fn get(&self, index: usize) -> Option<Merged<'_>> {
+    pub(crate) fn get(&self, index: usize) -> Option<MergedClaim<'_>> {
         self.resources.get(index).map(|(name, terms)| terms.on(name))
     }
 
     /// The claims that are compared with the durable marks.
     #[inline]
-    pub(crate) fn enforced(&self) -> impl Iterator<Item = Merged<'_>> + Clone {
-        self.all().filter(|claim| claim.mode == Mode::Enforce)
+    pub(crate) fn enforced(&self) -> impl Iterator<Item = MergedClaim<'_>> + Clone {
+        self.all().filter(|claim| claim.mode == RuleMode::Enforce)
     }
 
     /// The highest token that came for the claim with this index, whose own token is the lowest.
@@ -146,15 +147,19 @@ impl Claims {
         self.resources.get(index).map(|(_, terms)| terms.highest)
     }
 
-    /// The gravest of `noted` and of the conflicts between claims, for the rules that enforce or for one
+    /// The gravest of `recorded` and of the conflicts between claims, for the rules that enforce or for one
     /// `observer`. Conflicts are found only now, because a later claim can change which rule they belong to.
-    fn with_conflicts(&self, noted: Option<Objection>, observer: Option<usize>) -> Option<Objection> {
+    fn with_conflicts(
+        &self,
+        recorded: Option<RuleObjection>,
+        observer: Option<usize>,
+    ) -> Option<RuleObjection> {
         if !self.has_conflict {
-            return noted;
+            return recorded;
         }
         let resources = self.resources.iter().enumerate();
         let conflicts = resources.filter_map(|(index, (_, terms))| {
-            Some(Objection::to_claim(
+            Some(RuleObjection::to_claim(
                 terms.conflict()?,
                 (terms.rule, terms.mode),
                 terms.fence,
@@ -162,6 +167,6 @@ impl Claims {
             ))
         });
         let own = conflicts.filter(|conflict| conflict.observer() == observer);
-        most_severe(&self.resources, noted.into_iter().chain(own))
+        most_severe(&self.resources, recorded.into_iter().chain(own))
     }
 }

@@ -2,9 +2,9 @@
 
 use std::collections::HashSet;
 
-use super::{Claims, Extracted};
+use super::{ExtractedClaim, RequestClaims};
 use crate::base::{Token, TokenFormat};
-use crate::decide::rules::{Locks, RuleTerms, Sender};
+use crate::decide::rules::{ClientIdentity, ClientLocks, RuleTerms};
 
 /// The resource and the token that one fence of an earlier rule finds in a request.
 #[derive(Debug)]
@@ -16,14 +16,14 @@ pub(in crate::decide::rules) struct FormerClaim {
     pub(in crate::decide::rules) max_step: Option<u64>,
 }
 
-impl Claims {
+impl RequestClaims {
     /// Adds the claims of one earlier configuration, if their names are not claimed yet. Where the earlier
     /// rule finds no token, the claim gets the token of the claim that has replaced it.
     pub(in crate::decide::rules) fn add_former(
         &mut self,
         rule: &RuleTerms,
         write: bool,
-        from: &Sender<'_>,
+        from: &ClientIdentity<'_>,
         earlier: &[FormerClaim],
     ) {
         let mut unclaimed: HashSet<&str> = earlier.iter().map(|old| &*old.resource).collect();
@@ -50,13 +50,13 @@ impl Claims {
                 None if old.token.is_some() => (old.token, old.fence, old.max_step),
                 None => continue,
             };
-            let claim = Extracted {
+            let claim = ExtractedClaim {
                 rule,
                 fence,
                 format: old.format,
                 max_step,
                 token: Ok(token),
-                locks: &Locks::NONE,
+                locks: &ClientLocks::NONE,
                 write,
                 from,
             };

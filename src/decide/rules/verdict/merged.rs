@@ -7,20 +7,20 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use super::Extracted;
-use super::objection::Fault;
+use super::ExtractedClaim;
+use super::objection::ObjectionKind;
 use crate::base::{Token, TokenFormat};
-use crate::decide::rules::{Missing, Mode};
+use crate::decide::rules::{MissingTokenPolicy, RuleMode};
 
 /// All claims of a request on one resource, as one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Merged<'c> {
+pub(crate) struct MergedClaim<'c> {
     /// The resource's name.
     pub(crate) resource: &'c str,
     /// The lowest token that came for it.
     pub(crate) token: Option<Token>,
     /// The strictest `missing` of the claims without a token.
-    pub(crate) missing: Missing,
+    pub(crate) missing: MissingTokenPolicy,
     pub(crate) format: TokenFormat,
     /// The smallest `max_step`.
     pub(crate) max_step: Option<u64>,
@@ -28,35 +28,35 @@ pub(crate) struct Merged<'c> {
     pub(crate) rule: usize,
     /// The index of that rule's fence.
     pub(crate) fence: usize,
-    pub(crate) mode: Mode,
+    pub(crate) mode: RuleMode,
     /// Whether the request may change the resource.
     pub(crate) write: bool,
     /// Whether the request reads the resource, and names the lock that guards it.
     pub(crate) is_own_read: bool,
 }
 
-impl Merged<'_> {
+impl MergedClaim<'_> {
     /// The same terms for another resource.
     #[inline]
-    pub(crate) fn named<'n>(&self, resource: &'n str) -> Merged<'n> {
-        Merged { resource, ..*self }
+    pub(crate) fn named<'n>(&self, resource: &'n str) -> MergedClaim<'n> {
+        MergedClaim { resource, ..*self }
     }
 }
 
-/// A [`Merged`] without its name, and with what further merges need.
+/// A [`MergedClaim`] without its name, and with what further merges need.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub(super) struct Terms {
+pub(super) struct ClaimTerms {
     token: Option<Token>,
     /// The highest token that came.
     pub(super) highest: Token,
-    missing: Missing,
+    missing: MissingTokenPolicy,
     format: TokenFormat,
     max_step: Option<u64>,
     /// The `max_step` of the fence that `rule` and `fence` name.
     own_step: u64,
     pub(super) rule: usize,
     pub(super) fence: usize,
-    pub(super) mode: Mode,
+    pub(super) mode: RuleMode,
     write: bool,
     pub(super) is_own_read: bool,
     /// The token was read for a name of earlier rules.
@@ -64,16 +64,16 @@ pub(super) struct Terms {
     has_two_tokens: bool,
 }
 
-impl Terms {
+impl ClaimTerms {
     #[inline]
-    pub(super) fn of(claim: &Extracted<'_>, is_former: bool) -> Terms {
+    pub(super) fn of(claim: &ExtractedClaim<'_>, is_former: bool) -> ClaimTerms {
         let token = claim.token.unwrap_or_default();
-        Terms {
+        ClaimTerms {
             token,
             highest: token.unwrap_or(Token(0)),
             missing: match claim.token {
                 Ok(None) => claim.rule.missing,
-                Ok(Some(_)) | Err(_) => Missing::Pass,
+                Ok(Some(_)) | Err(_) => MissingTokenPolicy::Pass,
             },
             format: claim.format,
             max_step: claim.max_step,
@@ -89,8 +89,8 @@ impl Terms {
     }
 
     #[inline]
-    pub(super) fn on<'c>(&self, resource: &'c str) -> Merged<'c> {
-        Merged {
+    pub(super) fn on<'c>(&self, resource: &'c str) -> MergedClaim<'c> {
+        MergedClaim {
             resource,
             token: self.token,
             missing: self.missing,
@@ -105,22 +105,22 @@ impl Terms {
     }
 
     /// How the merged claims contradict each other, if they do.
-    pub(super) fn conflict(&self) -> Option<Fault> {
+    pub(super) fn conflict(&self) -> Option<ObjectionKind> {
         // The token that came fences the resource, and then the other claim needs a token too.
-        if self.token.is_some() && self.missing == Missing::PassUntilFenced {
-            return Some(Fault::Missing);
+        if self.token.is_some() && self.missing == MissingTokenPolicy::PassUntilFenced {
+            return Some(ObjectionKind::Missing);
         }
-        self.has_two_tokens.then_some(Fault::TwoTokens)
+        self.has_two_tokens.then_some(ObjectionKind::TwoTokens)
     }
 
-    fn merge(&self, other: &Terms) -> Terms {
+    fn merge(&self, other: &ClaimTerms) -> ClaimTerms {
         let (first, second) = match self.precedence() <= other.precedence() {
             true => (self, other),
             false => (other, self),
         };
         let both_count = second.token.is_some() && !second.is_former;
         let differ = (first.token, first.format) != (second.token, second.format);
-        Terms {
+        ClaimTerms {
             highest: if both_count {
                 first.highest.max(second.highest)
             } else {
@@ -152,9 +152,9 @@ impl Terms {
     }
 }
 
-impl Missing {
+impl MissingTokenPolicy {
     /// The one of both that lets fewer writes through.
-    pub(crate) fn stricter(self, other: Missing) -> Missing {
+    pub(crate) fn stricter(self, other: MissingTokenPolicy) -> MissingTokenPolicy {
         if self.laxity() <= other.laxity() {
             self
         } else {
@@ -164,29 +164,29 @@ impl Missing {
 
     fn laxity(self) -> u8 {
         match self {
-            Missing::Deny => 0,
-            Missing::PassUntilFenced => 1,
-            Missing::Pass => 2,
+            MissingTokenPolicy::Deny => 0,
+            MissingTokenPolicy::PassUntilFenced => 1,
+            MissingTokenPolicy::Pass => 2,
         }
     }
 }
 
 /// The resources of one request, each with its merged claim.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub(super) struct Resources {
+pub(super) struct ClaimedResources {
     /// All names, one after the other.
     names: String,
     /// Where each name stands in `names`, and its claim.
-    claims: SmallVec<[(Range<usize>, Terms); 1]>,
+    claims: SmallVec<[(Range<usize>, ClaimTerms); 1]>,
     /// The hash of each claim's name, with the claim's index. Empty while there are only a few claims. This
     /// is a tree, so that a client can't slow it down by names with equal hashes.
     by_name: BTreeSet<(u64, usize)>,
 }
 
 /// The request names [`RESOURCES_MAX`] resources already.
-pub(super) struct Full;
+pub(super) struct TooManyResourcesError;
 
-impl Resources {
+impl ClaimedResources {
     #[inline]
     pub(super) fn clear(&mut self) {
         self.names.clear();
@@ -196,7 +196,7 @@ impl Resources {
         }
     }
 
-    /// Where the next name will begin in [`Resources::names`].
+    /// Where the next name will begin in [`ClaimedResources::names`].
     #[inline]
     pub(super) fn begin_name(&self) -> usize {
         self.names.len()
@@ -209,9 +209,13 @@ impl Resources {
     }
 
     /// Adds a claim on the name that begins at `start`. Returns the resource's index, and whether its claims
-    /// now have a [`Terms::conflict`].
+    /// now have a [`ClaimTerms::conflict`].
     #[inline]
-    pub(super) fn add(&mut self, start: usize, terms: &Terms) -> Result<(usize, bool), Full> {
+    pub(super) fn add(
+        &mut self,
+        start: usize,
+        terms: &ClaimTerms,
+    ) -> Result<(usize, bool), TooManyResourcesError> {
         if self.claims.is_empty() {
             self.claims.push((start..self.names.len(), *terms));
             return Ok((0, terms.conflict().is_some()));
@@ -219,7 +223,11 @@ impl Resources {
         self.add_further(start, terms)
     }
 
-    fn add_further(&mut self, start: usize, terms: &Terms) -> Result<(usize, bool), Full> {
+    fn add_further(
+        &mut self,
+        start: usize,
+        terms: &ClaimTerms,
+    ) -> Result<(usize, bool), TooManyResourcesError> {
         if let Some(index) = self.duplicate(start, terms.mode) {
             self.names.truncate(start);
             let merged = &mut self.claims[index].1;
@@ -229,7 +237,7 @@ impl Resources {
         let index = self.claims.len();
         if index == RESOURCES_MAX {
             self.names.truncate(start);
-            return Err(Full);
+            return Err(TooManyResourcesError);
         }
         if !self.by_name.is_empty() {
             self.by_name.insert((hash(&self.names[start..]), index));
@@ -239,7 +247,7 @@ impl Resources {
     }
 
     /// The index of the claim of this mode on the name that begins at `start`.
-    fn duplicate(&mut self, start: usize, mode: Mode) -> Option<usize> {
+    fn duplicate(&mut self, start: usize, mode: RuleMode) -> Option<usize> {
         if self.claims.len() >= FEW && self.by_name.is_empty() {
             let hashes = self.iter().map(|(name, _)| hash(name));
             self.by_name = hashes.zip(0..).collect();
@@ -258,13 +266,13 @@ impl Resources {
     }
 
     #[inline]
-    pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &Terms)> + Clone {
+    pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &ClaimTerms)> + Clone {
         let claims = self.claims.iter();
         claims.map(|(place, terms)| (&self.names[place.clone()], terms))
     }
 
     #[inline]
-    pub(super) fn get(&self, index: usize) -> Option<(&str, &Terms)> {
+    pub(super) fn get(&self, index: usize) -> Option<(&str, &ClaimTerms)> {
         let (place, terms) = self.claims.get(index)?;
         Some((&self.names[place.clone()], terms))
     }

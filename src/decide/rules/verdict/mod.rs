@@ -1,6 +1,6 @@
 //! Decides about a request of any protocol, before any mark is looked at.
 //!
-//! A protocol only matches its rules and extracts claims. It tells [`Claims`] which rules take the request,
+//! A protocol only matches its rules and extracts claims. It tells [`RequestClaims`] which rules take the request,
 //! which resources they name, and which tokens and locks came. This module applies `locks`, `action`, `reads`,
 //! `missing`, `allow`, `mode` and `unmatched`, merges the claims on one resource, and gives one [`Verdict`].
 //!
@@ -11,21 +11,24 @@ mod decision;
 mod former;
 mod merged;
 mod objection;
+mod observe_only;
 #[cfg(test)]
 mod tests;
-mod waiver;
 
 use std::time::Duration;
 
 pub(super) use self::former::FormerClaim;
-pub(crate) use self::merged::Merged;
+pub(crate) use self::merged::MergedClaim;
 pub use self::merged::RESOURCES_MAX;
-use self::merged::{Full, Resources, Terms};
+use self::merged::{ClaimTerms, ClaimedResources, TooManyResourcesError};
 pub use self::objection::TOO_MANY_RESOURCES;
-pub(crate) use self::objection::{Fault, Objection, Worded};
-use super::named::Choice;
-use super::sent::Found;
-use super::{Action, Locks, Missing, Mode, Policy, Reads, RuleTerms, Sender, Unmatched};
+pub(crate) use self::objection::{DetailedObjection, ObjectionKind, RuleObjection};
+use super::client_locks::TokenChoice;
+use super::raw_token::ParsedToken;
+use super::{
+    ClientIdentity, ClientLocks, MissingTokenPolicy, ReadPolicy, RuleAction, RuleMode, RuleTerms,
+    UnmatchedPolicies, UnmatchedPolicy,
+};
 use crate::base::TokenFormat;
 
 /// What the rules say about a request.
@@ -33,31 +36,31 @@ use crate::base::TokenFormat;
 pub(crate) enum Verdict {
     /// It goes through without a comparison.
     Pass,
-    /// It goes through. Only rules that observe have something to say: see [`Claims::observers`].
+    /// It goes through. Only rules that observe have something to say: see [`RequestClaims::observers`].
     Observe,
-    /// It goes through if the marks admit [`Claims::enforced`]. Rules that observe may have a say too.
+    /// It goes through if the marks admit [`RequestClaims::enforced`]. Rules that observe may have a say too.
     Compare,
     /// It must not reach the store, whatever the marks are.
-    Refuse(Objection),
+    Refuse(RuleObjection),
 }
 
 /// What a protocol has found in a request for one fence of a rule.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Extracted<'a> {
+pub(crate) struct ExtractedClaim<'a> {
     pub(crate) rule: &'a RuleTerms,
     /// The index of the rule's fence.
     pub(crate) fence: usize,
     pub(crate) format: TokenFormat,
     pub(crate) max_step: Option<u64>,
     /// The token in the fence's usual place.
-    pub(crate) token: Found,
-    pub(crate) locks: &'a Locks<'a>,
+    pub(crate) token: ParsedToken,
+    pub(crate) locks: &'a ClientLocks<'a>,
     /// Whether the request may change the resource.
     pub(crate) write: bool,
-    pub(crate) from: &'a Sender<'a>,
+    pub(crate) from: &'a ClientIdentity<'a>,
 }
 
-impl Extracted<'_> {
+impl ExtractedClaim<'_> {
     /// Whether it is a read without a token. That claims nothing, and so needs no name.
     #[inline]
     pub(super) fn is_plain_read(&self) -> bool {
@@ -67,33 +70,33 @@ impl Extracted<'_> {
     /// Whether `required` decides about it. A request that is refused for its token gets that reason.
     fn needs_lock_name(&self) -> bool {
         self.token
-            .is_ok_and(|token| token.is_some() || self.rule.missing != Missing::Deny)
+            .is_ok_and(|token| token.is_some() || self.rule.missing != MissingTokenPolicy::Deny)
     }
 }
 
 /// A rule that only observes, and what it has found. A listener that only observes has one for all its rules.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Observer {
+pub(crate) struct ObservingRule {
     /// `None` if a listener that only observes would refuse the request without a rule.
     pub(crate) rule: Option<usize>,
     /// Why the rule would refuse the request. Its claims are not compared then.
-    pub(crate) objection: Option<Objection>,
+    pub(crate) objection: Option<RuleObjection>,
 }
 
 /// All that the rules have found in one request. The buffers are used again for each request.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub(crate) struct Claims {
-    resources: Resources,
+pub(crate) struct RequestClaims {
+    resources: ClaimedResources,
     /// The gravest objection that refuses the request.
-    refusal: Option<Objection>,
+    refusal: Option<RuleObjection>,
     /// In the order of their rules.
-    observers: Vec<Observer>,
+    observers: Vec<ObservingRule>,
     /// The first of the listener's rules that takes a part of the request.
     rule: Option<usize>,
     /// The shortest `drain_timeout` of the rules that enforce and have a claim.
     drain_timeout: Option<Duration>,
     /// The texts of the objections that name a part of the request. Of equal objections, the first one counts.
-    words: Vec<(Objection, String)>,
+    details: Vec<(RuleObjection, String)>,
     /// A read passes without a claim, because the client's tokens come from other locks.
     has_foreign_read: bool,
     /// The claims on some resource contradict each other.
@@ -106,12 +109,12 @@ pub(crate) struct Claims {
     lacks_token: bool,
 }
 
-impl Claims {
+impl RequestClaims {
     #[inline]
     pub(crate) fn clear(&mut self) {
         self.resources.clear();
         self.observers.clear();
-        self.words.clear();
+        self.details.clear();
         (self.has_foreign_read, self.lacks_token, self.meets_passing_rule) = (false, false, false);
         (self.refusal, self.rule, self.drain_timeout) = (None, None, None);
         self.writes_exempt = false;
@@ -125,46 +128,54 @@ impl Claims {
     /// A rule takes the request, or one of its keys. Returns whether the rule wants its fences claimed.
     /// `denied` is the protocol's text for `action: deny`.
     #[inline]
-    pub(super) fn meet(
+    pub(super) fn record_match(
         &mut self,
         rule: &RuleTerms,
         write: bool,
-        from: &Sender<'_>,
+        from: &ClientIdentity<'_>,
         denied: &'static str,
     ) -> bool {
         self.rule = Some(self.rule.map_or(rule.index, |first| first.min(rule.index)));
-        self.meets_enforcing_rule |= rule.mode == Mode::Enforce;
+        self.meets_enforcing_rule |= rule.mode == RuleMode::Enforce;
         self.refuse_excluded(rule, from);
-        if rule.action == Action::Deny {
-            self.object(Objection::new(Fault::Denied(denied), Some(rule)));
+        if rule.action == RuleAction::Deny {
+            self.object(RuleObjection::new(ObjectionKind::Denied(denied), Some(rule)));
             return false;
         }
-        write || rule.reads == Reads::Raise
+        write || rule.reads == ReadPolicy::Raise
     }
 
     /// A rule with `action: pass` takes the request, or one of its keys. It reads no token, so `allow` is about all requests.
-    pub(super) fn meet_passing(&mut self, rule: &RuleTerms, write: bool, from: &Sender<'_>) {
+    pub(super) fn record_passing_match(&mut self, rule: &RuleTerms, write: bool, from: &ClientIdentity<'_>) {
         self.rule = Some(self.rule.map_or(rule.index, |first| first.min(rule.index)));
         self.meets_passing_rule = true;
         self.writes_exempt |= write;
         if !rule.allows(from) {
-            self.object(Objection::new(Fault::Excluded, Some(rule)));
+            self.object(RuleObjection::new(ObjectionKind::Excluded, Some(rule)));
         }
     }
 
     /// With the gate's credentials the store refuses nobody, so `allow` holds without a token too.
     #[inline]
-    pub(super) fn refuse_excluded(&mut self, rule: &RuleTerms, from: &Sender<'_>) {
+    pub(super) fn refuse_excluded(&mut self, rule: &RuleTerms, from: &ClientIdentity<'_>) {
         if rule.lends_credentials && !rule.allows(from) {
-            self.object(Objection::new(Fault::Excluded, Some(rule)));
+            self.object(RuleObjection::new(ObjectionKind::Excluded, Some(rule)));
         }
     }
 
     /// No rule takes the request, or one of its keys. `detail` says that in the protocol's words.
-    pub(super) fn meet_no_rule(&mut self, unmatched: Unmatched, write: bool, detail: &'static str) {
+    pub(super) fn record_unmatched(
+        &mut self,
+        unmatched: UnmatchedPolicies,
+        write: bool,
+        detail: &'static str,
+    ) {
         match if write { unmatched.writes } else { unmatched.reads } {
-            Policy::Pass => self.writes_unmatched |= write,
-            Policy::Deny => self.object(Objection::new(Fault::Unmatched { write, detail }, None)),
+            UnmatchedPolicy::Pass => self.writes_unmatched |= write,
+            UnmatchedPolicy::Deny => self.object(RuleObjection::new(
+                ObjectionKind::Unmatched { write, detail },
+                None,
+            )),
         }
     }
 
@@ -178,8 +189,8 @@ impl Claims {
     #[inline]
     pub(super) fn claim(
         &mut self,
-        claim: &Extracted<'_>,
-        name: impl FnOnce(&mut String) -> Result<(), Fault>,
+        claim: &ExtractedClaim<'_>,
+        name: impl FnOnce(&mut String) -> Result<(), ObjectionKind>,
     ) {
         self.add(claim, false, name);
     }
@@ -187,8 +198,8 @@ impl Claims {
     /// Claims a name that the resource had under earlier rules. Its token gives way to one that the present
     /// rules have read for the same name. After a read of another lock's resource, nobody knows whether the
     /// token of a read is meant for this name.
-    pub(super) fn claim_former(&mut self, claim: &Extracted<'_>, name: &str) {
-        if claim.write || claim.rule.reads == Reads::Raise && !self.has_foreign_read {
+    pub(super) fn claim_former(&mut self, claim: &ExtractedClaim<'_>, name: &str) {
+        if claim.write || claim.rule.reads == ReadPolicy::Raise && !self.has_foreign_read {
             self.add(claim, true, |names| {
                 names.push_str(name);
                 Ok(())
@@ -203,7 +214,7 @@ impl Claims {
 
     /// Notes an objection. Of several, the gravest one counts.
     #[cold]
-    pub(crate) fn object(&mut self, objection: Objection) {
+    pub(crate) fn object(&mut self, objection: RuleObjection) {
         let before = match objection.observer() {
             None => &mut self.refusal,
             Some(rule) => &mut observer(&mut self.observers, rule).objection,
@@ -211,17 +222,17 @@ impl Claims {
         *before = most_severe(&self.resources, before.iter().copied().chain([objection]));
     }
 
-    pub(super) fn object_in_words(&mut self, worded: Worded) {
-        let objection = self.note_words(worded);
+    pub(super) fn object_with_detail(&mut self, detailed: DetailedObjection) {
+        let objection = self.record_detail(detailed);
         self.object(objection);
     }
 
     /// Keeps the text for an objection that the caller is going to raise.
     #[cold]
-    pub(super) fn note_words(&mut self, worded: Worded) -> Objection {
-        self.words
-            .extend(worded.words.map(|words| (worded.objection, words)));
-        worded.objection
+    pub(super) fn record_detail(&mut self, detailed: DetailedObjection) -> RuleObjection {
+        self.details
+            .extend(detailed.detail.map(|words| (detailed.objection, words)));
+        detailed.objection
     }
 
     /// Forgets the rules that only observe, and their claims.
@@ -246,13 +257,13 @@ impl Claims {
     ///
     /// # Errors
     /// Together they name too many resources.
-    pub(crate) fn absorb(&mut self, other: &Claims) -> Result<(), Objection> {
+    pub(crate) fn absorb(&mut self, other: &RequestClaims) -> Result<(), RuleObjection> {
         self.drain_timeout = self.drain_timeout.into_iter().chain(other.drain_timeout).min();
         for (name, terms) in other.resources.iter() {
-            if terms.mode == Mode::Enforce {
+            if terms.mode == RuleMode::Enforce {
                 let start = self.resources.begin_name();
                 self.resources.names().push_str(name);
-                self.hold(start, terms);
+                self.merge_claim(start, terms);
             }
         }
         self.refusal.map_or(Ok(()), Err)
@@ -261,9 +272,9 @@ impl Claims {
     #[inline]
     fn add(
         &mut self,
-        claim: &Extracted<'_>,
+        claim: &ExtractedClaim<'_>,
         is_former: bool,
-        name: impl FnOnce(&mut String) -> Result<(), Fault>,
+        name: impl FnOnce(&mut String) -> Result<(), ObjectionKind>,
     ) {
         let rule = claim.rule;
         if claim.is_plain_read() {
@@ -272,9 +283,9 @@ impl Claims {
         let start = self.resources.begin_name();
         if let Err(fault) = name(self.resources.names()) {
             self.resources.names().truncate(start);
-            return self.object(Objection::new(fault, Some(rule)));
+            return self.object(RuleObjection::new(fault, Some(rule)));
         }
-        if claim.locks.choose_nothing() {
+        if claim.locks.has_no_choice() {
             return self.add_named(claim, is_former, false, start);
         }
         let resource = &self.resources.names()[start..];
@@ -284,69 +295,71 @@ impl Claims {
             return self.add_named(claim, is_former, false, start);
         }
         match claim.locks.choose(resource, claim.token, claim.format) {
-            Choice::Token(token) if claim.write || token != Ok(None) => {
+            TokenChoice::Token(token) if claim.write || token != Ok(None) => {
                 let is_own_read = !claim.write && claim.locks.guards.of(resource).is_some();
-                self.add_named(&Extracted { token, ..*claim }, is_former, is_own_read, start);
+                self.add_named(&ExtractedClaim { token, ..*claim }, is_former, is_own_read, start);
             }
-            Choice::Foreign if claim.write => self.add_foreign_write(claim, start),
+            TokenChoice::Foreign if claim.write => self.add_foreign_write(claim, start),
             choice => {
                 self.resources.names().truncate(start);
-                self.has_foreign_read |= choice == Choice::Foreign;
+                self.has_foreign_read |= choice == TokenChoice::Foreign;
             }
         }
     }
 
     /// Objects to a write of the resource whose name begins at `start`.
     #[cold]
-    fn add_foreign_write(&mut self, claim: &Extracted<'_>, start: usize) {
+    fn add_foreign_write(&mut self, claim: &ExtractedClaim<'_>, start: usize) {
         // As for a malformed token, `missing` has no say.
         let token = Err("");
-        let Some(index) = self.hold(start, &Terms::of(&Extracted { token, ..*claim }, false)) else {
+        let Some(index) =
+            self.merge_claim(start, &ClaimTerms::of(&ExtractedClaim { token, ..*claim }, false))
+        else {
             return;
         };
         let of_rule = (claim.rule.index, claim.rule.mode);
-        let objection = Objection::to_claim(Fault::WrongLock, of_rule, claim.fence, index);
+        let objection = RuleObjection::to_claim(ObjectionKind::WrongLock, of_rule, claim.fence, index);
         self.object(objection);
-        let mut noted = self.observers.iter().map(|observer| observer.objection);
-        if (self.refusal == Some(objection) || noted.any(|noted| noted == Some(objection)))
+        let mut recorded = self.observers.iter().map(|observer| observer.objection);
+        if (self.refusal == Some(objection) || recorded.any(|recorded| recorded == Some(objection)))
             && let Some((resource, _)) = self.resources.get(index)
         {
-            let others = |(other, _): &(Objection, String)| other.observer() != objection.observer();
-            self.words.retain(others);
+            let others = |(other, _): &(RuleObjection, String)| other.observer() != objection.observer();
+            self.details.retain(others);
             let why = claim.locks.why_foreign(resource);
-            self.words.push((objection, why));
+            self.details.push((objection, why));
         }
     }
 
     /// Adds a claim on the resource whose name begins at `start`.
     #[inline]
-    fn add_named(&mut self, claim: &Extracted<'_>, is_former: bool, is_own_read: bool, start: usize) {
+    fn add_named(&mut self, claim: &ExtractedClaim<'_>, is_former: bool, is_own_read: bool, start: usize) {
         let rule = claim.rule;
         match rule.mode {
-            Mode::Enforce => {
+            RuleMode::Enforce => {
                 let shortest = self
                     .drain_timeout
                     .map_or(rule.drain_timeout, |other| other.min(rule.drain_timeout));
                 self.drain_timeout = Some(shortest);
             }
-            Mode::Observe => _ = observer(&mut self.observers, rule.index),
+            RuleMode::Observe => _ = observer(&mut self.observers, rule.index),
         }
-        let mut terms = Terms::of(claim, is_former);
+        let mut terms = ClaimTerms::of(claim, is_former);
         terms.is_own_read = is_own_read;
-        let Some(index) = self.hold(start, &terms) else {
+        let Some(index) = self.merge_claim(start, &terms) else {
             return;
         };
         let fault = match claim.token {
-            Err(detail) => Fault::Malformed(detail),
-            Ok(None) if rule.missing == Missing::Deny => Fault::Missing,
-            Ok(Some(_)) if !rule.allows(claim.from) => Fault::MayNotPresent,
+            Err(detail) => ObjectionKind::Malformed(detail),
+            Ok(None) if rule.missing == MissingTokenPolicy::Deny => ObjectionKind::Missing,
+            Ok(Some(_)) if !rule.allows(claim.from) => ObjectionKind::MayNotPresent,
             Ok(Some(_)) => return,
             Ok(None) => {
-                self.lacks_token |= rule.mode == Mode::Enforce;
+                self.lacks_token |= rule.mode == RuleMode::Enforce;
                 return;
             }
         };
-        self.object(Objection::to_claim(
+        self.object(RuleObjection::to_claim(
             fault,
             (rule.index, rule.mode),
             claim.fence,
@@ -356,14 +369,14 @@ impl Claims {
 
     /// Merges a claim on the resource whose name begins at `start`, and returns the resource's index.
     #[inline]
-    fn hold(&mut self, start: usize, terms: &Terms) -> Option<usize> {
+    fn merge_claim(&mut self, start: usize, terms: &ClaimTerms) -> Option<usize> {
         match self.resources.add(start, terms) {
             Ok((index, has_conflict)) => {
                 self.has_conflict |= has_conflict;
                 Some(index)
             }
-            Err(Full) => {
-                self.object(Objection::new(Fault::TooMany, None));
+            Err(TooManyResourcesError) => {
+                self.object(RuleObjection::new(ObjectionKind::TooMany, None));
                 None
             }
         }
@@ -373,17 +386,20 @@ impl Claims {
 impl RuleTerms {
     /// Whether a write without a token can go through.
     pub(crate) fn may_pass_without_token(&self) -> bool {
-        self.missing != Missing::Deny || self.mode == Mode::Observe
+        self.missing != MissingTokenPolicy::Deny || self.mode == RuleMode::Observe
     }
 
     #[inline]
-    fn allows(&self, from: &Sender<'_>) -> bool {
+    fn allows(&self, from: &ClientIdentity<'_>) -> bool {
         self.allow.as_ref().is_none_or(|allow| allow.fits(from))
     }
 }
 
 /// Of equally grave objections, the first one counts.
-fn most_severe(resources: &Resources, objections: impl Iterator<Item = Objection>) -> Option<Objection> {
+fn most_severe(
+    resources: &ClaimedResources,
+    objections: impl Iterator<Item = RuleObjection>,
+) -> Option<RuleObjection> {
     objections.min_by_key(|objection| {
         let resource = objection.claim.and_then(|index| resources.get(index));
         (objection.rank(), resource.map(|(name, _)| name))
@@ -391,13 +407,13 @@ fn most_severe(resources: &Resources, objections: impl Iterator<Item = Objection
 }
 
 /// The entry of this rule. It is added if there is none.
-fn observer(observers: &mut Vec<Observer>, rule: usize) -> &mut Observer {
+fn observer(observers: &mut Vec<ObservingRule>, rule: usize) -> &mut ObservingRule {
     let rule = Some(rule);
     let at = observers.partition_point(|observer| observer.rule < rule);
     if observers.get(at).is_none_or(|observer| observer.rule != rule) {
         observers.insert(
             at,
-            Observer {
+            ObservingRule {
                 rule,
                 objection: None,
             },

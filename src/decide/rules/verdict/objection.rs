@@ -1,30 +1,30 @@
 //! Why rules refuse a request, and which of several reasons the client gets.
 
 use crate::base::Reason;
-use crate::decide::rules::{Mode, RuleTerms};
+use crate::decide::rules::{RuleMode, RuleTerms};
 
 /// A reason to refuse a request, whatever the marks are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Objection {
-    pub(crate) fault: Fault,
+pub(crate) struct RuleObjection {
+    pub(crate) kind: ObjectionKind,
     /// The index of the rule that objects, if there is one.
     pub(crate) rule: Option<usize>,
     /// The index of the claim that is wrong, if it is about one.
     pub(crate) claim: Option<usize>,
     fence: usize,
-    mode: Mode,
+    mode: RuleMode,
 }
 
 /// An objection, perhaps with a text that names a part of the request.
 #[derive(Clone, Debug)]
-pub(crate) struct Worded {
-    pub(crate) objection: Objection,
-    pub(super) words: Option<String>,
+pub(crate) struct DetailedObjection {
+    pub(crate) objection: RuleObjection,
+    pub(super) detail: Option<String>,
 }
 
 /// What is wrong with a request. The texts are for people: no decision reads them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Fault {
+pub(crate) enum ObjectionKind {
     /// The gate logs in for its clients or the rule passes, and the rule's `allow` doesn't include this one.
     Excluded,
     /// The store could read the request in a way that fits another rule.
@@ -53,35 +53,35 @@ pub(crate) enum Fault {
     MayNotPresent,
 }
 
-impl Objection {
+impl RuleObjection {
     /// An objection to the request as a whole.
-    pub(crate) fn new(fault: Fault, rule: Option<&RuleTerms>) -> Objection {
-        Objection {
-            fault,
+    pub(crate) fn new(fault: ObjectionKind, rule: Option<&RuleTerms>) -> RuleObjection {
+        RuleObjection {
+            kind: fault,
             rule: rule.map(|rule| rule.index),
             claim: None,
             fence: 0,
-            mode: rule.map_or(Mode::Enforce, |rule| rule.mode),
+            mode: rule.map_or(RuleMode::Enforce, |rule| rule.mode),
         }
     }
 
     /// Gives it a text in place of the fault's own.
-    pub(crate) fn with_words(self, words: String) -> Box<Worded> {
-        Box::new(Worded {
+    pub(crate) fn with_detail(self, words: String) -> Box<DetailedObjection> {
+        Box::new(DetailedObjection {
             objection: self,
-            words: Some(words),
+            detail: Some(words),
         })
     }
 
     /// An objection of one fence of a rule to the claim with this index.
     pub(super) fn to_claim(
-        fault: Fault,
-        (rule, mode): (usize, Mode),
+        fault: ObjectionKind,
+        (rule, mode): (usize, RuleMode),
         fence: usize,
         claim: usize,
-    ) -> Objection {
-        Objection {
-            fault,
+    ) -> RuleObjection {
+        RuleObjection {
+            kind: fault,
             rule: Some(rule),
             claim: Some(claim),
             fence,
@@ -91,98 +91,110 @@ impl Objection {
 
     /// The rule that only counts and logs this objection; `None` if the objection refuses the request.
     pub(crate) fn observer(&self) -> Option<usize> {
-        let binds_always = match self.fault {
+        let binds_always = match self.kind {
             // The request could belong to another rule, which enforces.
-            Fault::Uncertain(..) | Fault::Unreadable(Reason::AmbiguousPath | Reason::MethodOverride, _) => {
-                true
-            }
-            Fault::Excluded | Fault::NeedsBody | Fault::Unmatched { .. } | Fault::TooMany => true,
-            Fault::Unreadable(..)
-            | Fault::Invalid(..)
-            | Fault::Denied(_)
-            | Fault::Malformed(_)
-            | Fault::Missing
-            | Fault::WrongLock
-            | Fault::TwoTokens
-            | Fault::MayNotPresent => false,
+            ObjectionKind::Uncertain(..)
+            | ObjectionKind::Unreadable(Reason::AmbiguousPath | Reason::MethodOverride, _) => true,
+            ObjectionKind::Excluded
+            | ObjectionKind::NeedsBody
+            | ObjectionKind::Unmatched { .. }
+            | ObjectionKind::TooMany => true,
+            ObjectionKind::Unreadable(..)
+            | ObjectionKind::Invalid(..)
+            | ObjectionKind::Denied(_)
+            | ObjectionKind::Malformed(_)
+            | ObjectionKind::Missing
+            | ObjectionKind::WrongLock
+            | ObjectionKind::TwoTokens
+            | ObjectionKind::MayNotPresent => false,
         };
-        self.rule.filter(|_| self.mode == Mode::Observe && !binds_always)
+        self.rule
+            .filter(|_| self.mode == RuleMode::Observe && !binds_always)
     }
 
     /// The reason that the client gets.
     pub(crate) fn reason(&self) -> Reason {
-        self.words().0
+        self.reason_and_detail().0
     }
 
     /// The reason in words.
     pub(crate) fn detail(&self) -> &'static str {
-        self.words().1
+        self.reason_and_detail().1
     }
 
-    fn words(&self) -> (Reason, &'static str) {
-        match self.fault {
-            Fault::Excluded => (
+    fn reason_and_detail(&self) -> (Reason, &'static str) {
+        match self.kind {
+            ObjectionKind::Excluded => (
                 Reason::NotAllowed,
                 "the rule's allow does not include this client",
             ),
-            Fault::Uncertain(reason, detail)
-            | Fault::Unreadable(reason, detail)
-            | Fault::Invalid(reason, detail) => (reason, detail),
-            Fault::NeedsBody => (
+            ObjectionKind::Uncertain(reason, detail)
+            | ObjectionKind::Unreadable(reason, detail)
+            | ObjectionKind::Invalid(reason, detail) => (reason, detail),
+            ObjectionKind::NeedsBody => (
                 Reason::BadRequest,
                 "the rule reads the body, which it has not got",
             ),
-            Fault::Unmatched { write: true, detail } => (Reason::UnmatchedWrite, detail),
-            Fault::Unmatched { write: false, detail } | Fault::Denied(detail) => (Reason::NotAllowed, detail),
-            Fault::TooMany => (Reason::BadRequest, TOO_MANY_RESOURCES),
-            Fault::Malformed(detail) => (Reason::MalformedToken, detail),
-            Fault::Missing => (Reason::MissingToken, "the rule needs a token, and there is none"),
-            Fault::WrongLock => (
+            ObjectionKind::Unmatched { write: true, detail } => (Reason::UnmatchedWrite, detail),
+            ObjectionKind::Unmatched { write: false, detail } | ObjectionKind::Denied(detail) => {
+                (Reason::NotAllowed, detail)
+            }
+            ObjectionKind::TooMany => (Reason::BadRequest, TOO_MANY_RESOURCES),
+            ObjectionKind::Malformed(detail) => (Reason::MalformedToken, detail),
+            ObjectionKind::Missing => (Reason::MissingToken, "the rule needs a token, and there is none"),
+            ObjectionKind::WrongLock => (
                 Reason::WrongLock,
                 "the client doesn't hold the lock of this resource",
             ),
-            Fault::TwoTokens => (
+            ObjectionKind::TwoTokens => (
                 Reason::BadRequest,
                 "one resource is named twice, with two different tokens",
             ),
-            Fault::MayNotPresent => (Reason::NotAllowed, "this client may not present tokens here"),
+            ObjectionKind::MayNotPresent => (Reason::NotAllowed, "this client may not present tokens here"),
         }
     }
 
     /// The lower the rank, the graver the objection. The rank depends only on the rules, so a client can't
     /// choose its answer by the order of its keys.
     pub(super) fn rank(&self) -> impl Ord + use<> {
-        let class = match self.fault {
-            Fault::Excluded => 0,
+        let class = match self.kind {
+            ObjectionKind::Excluded => 0,
             // With the body, another rule may take the request.
-            Fault::NeedsBody => return (0, Some(usize::MAX), 0, false),
+            ObjectionKind::NeedsBody => return (0, Some(usize::MAX), 0, false),
             // A protocol finds these in the order of its own checks, and the first one counts.
-            Fault::Uncertain(..) | Fault::Unreadable(..) | Fault::Invalid(..) => return (1, None, 0, false),
-            Fault::Unmatched { write: true, .. } => 2,
-            Fault::Unmatched { write: false, .. } => 3,
-            Fault::Denied(_) => 4,
+            ObjectionKind::Uncertain(..) | ObjectionKind::Unreadable(..) | ObjectionKind::Invalid(..) => {
+                return (1, None, 0, false);
+            }
+            ObjectionKind::Unmatched { write: true, .. } => 2,
+            ObjectionKind::Unmatched { write: false, .. } => 3,
+            ObjectionKind::Denied(_) => 4,
             // Before all faults of single claims, because the claims beyond the limit are not looked at.
-            Fault::TooMany => 5,
-            Fault::Malformed(_) | Fault::Missing | Fault::WrongLock => 6,
-            Fault::TwoTokens => 7,
-            Fault::MayNotPresent => 8,
+            ObjectionKind::TooMany => 5,
+            ObjectionKind::Malformed(_) | ObjectionKind::Missing | ObjectionKind::WrongLock => 6,
+            ObjectionKind::TwoTokens => 7,
+            ObjectionKind::MayNotPresent => 8,
         };
-        (class, self.rule, self.fence, matches!(self.fault, Fault::Missing))
+        (
+            class,
+            self.rule,
+            self.fence,
+            matches!(self.kind, ObjectionKind::Missing),
+        )
     }
 }
 
-impl From<Objection> for Box<Worded> {
-    fn from(objection: Objection) -> Box<Worded> {
-        Box::new(Worded {
+impl From<RuleObjection> for Box<DetailedObjection> {
+    fn from(objection: RuleObjection) -> Box<DetailedObjection> {
+        Box::new(DetailedObjection {
             objection,
-            words: None,
+            detail: None,
         })
     }
 }
 
-impl From<Box<Worded>> for Objection {
-    fn from(worded: Box<Worded>) -> Objection {
-        worded.objection
+impl From<Box<DetailedObjection>> for RuleObjection {
+    fn from(detailed: Box<DetailedObjection>) -> RuleObjection {
+        detailed.objection
     }
 }
 

@@ -4,15 +4,16 @@
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use super::{Claims, Fault, RESOURCES_MAX, Verdict};
+use super::{ObjectionKind, RESOURCES_MAX, RequestClaims, Verdict};
 use crate::base::{Token, TokenFormat};
 use crate::decide::rules::redis::tests::act;
 use crate::decide::rules::redis::{
-    Carrier, Identity, Key, KeyPattern, KeyTemplate, Notes, RedisFence, RedisRule, RedisRules,
+    CommandKey, ConnectionTokens, KeyPattern, KeyTemplate, RedisFence, RedisRule, RedisRules, RedisScratch,
+    RedisTokenCarrier,
 };
 use crate::decide::rules::{
-    Action, Allow, Former, Guards, LockNames, Missing, Mode, Policy, Reads, RuleTerms, TokenPattern,
-    Unmatched, take_over,
+    ClientAllowlist, FormerRules, LockMappings, LockNames, MissingTokenPolicy, ReadPolicy, RuleAction,
+    RuleMode, RuleTerms, TokenPattern, UnmatchedPolicies, UnmatchedPolicy, take_over,
 };
 
 struct Rng(u64);
@@ -43,9 +44,9 @@ static PATTERNS: LazyLock<[TokenPattern; 2]> =
     LazyLock::new(|| ["x=([0-9a-z]+)", "y=([0-9a-z]+)"].map(|text| TokenPattern::parse(text).unwrap()));
 
 /// No lock guards the resource `all`, nor the former names `old/ID`.
-static GUARDS: LazyLock<Arc<Guards>> = LazyLock::new(|| {
+static GUARDS: LazyLock<Arc<LockMappings>> = LazyLock::new(|| {
     let entries = [("r/{id}", "l/{id}"), ("s/{id}", "l/0")];
-    Arc::new(Guards::new(
+    Arc::new(LockMappings::new(
         entries.map(|(resource, lock)| LockNames::parse(resource, lock).unwrap()),
     ))
 });
@@ -56,8 +57,8 @@ fn rules(rng: &mut Rng, resources: &[&str]) -> RedisRules {
     let rules = ["a:{id}", "b:{id}", "c:{id}", "d:{id}"].into_iter().enumerate();
     let rules = rules.map(|(index, keys)| {
         let keys = KeyPattern::parse(keys).unwrap();
-        let action = rng.seldom(20, Action::Deny, Action::Fence);
-        let count = if action == Action::Deny {
+        let action = rng.seldom(20, RuleAction::Deny, RuleAction::Fence);
+        let count = if action == RuleAction::Deny {
             0
         } else {
             1 + rng.below(2)
@@ -70,7 +71,7 @@ fn rules(rng: &mut Rng, resources: &[&str]) -> RedisRules {
             slot: slots.next().unwrap(),
         });
         let fences = fences.collect();
-        let elsewhere = Allow {
+        let elsewhere = ClientAllowlist {
             cidr: ["10.0.0.0/8".parse().unwrap()].into(),
             client_cert: None,
         };
@@ -80,13 +81,13 @@ fn rules(rng: &mut Rng, resources: &[&str]) -> RedisRules {
             allow: rng.seldom(12, Some(elsewhere), None),
             lends_credentials: rng.below(4) == 0,
             missing: rng.pick(&[
-                Missing::Deny,
-                Missing::Pass,
-                Missing::Pass,
-                Missing::PassUntilFenced,
+                MissingTokenPolicy::Deny,
+                MissingTokenPolicy::Pass,
+                MissingTokenPolicy::Pass,
+                MissingTokenPolicy::PassUntilFenced,
             ]),
-            mode: rng.seldom(4, Mode::Observe, Mode::Enforce),
-            reads: rng.seldom(4, Reads::Ignore, Reads::Raise),
+            mode: rng.seldom(4, RuleMode::Observe, RuleMode::Enforce),
+            reads: rng.seldom(4, ReadPolicy::Ignore, ReadPolicy::Raise),
             drain_timeout: Duration::from_secs(rng.pick(&[1, 2, 3])),
             ..RuleTerms::default()
         };
@@ -100,35 +101,35 @@ fn rules(rng: &mut Rng, resources: &[&str]) -> RedisRules {
     });
     RedisRules {
         rules: rules.collect(),
-        unmatched: Unmatched {
-            reads: rng.seldom(4, Policy::Deny, Policy::Pass),
-            writes: rng.seldom(4, Policy::Deny, Policy::Pass),
+        unmatched: UnmatchedPolicies {
+            reads: rng.seldom(4, UnmatchedPolicy::Deny, UnmatchedPolicy::Pass),
+            writes: rng.seldom(4, UnmatchedPolicy::Deny, UnmatchedPolicy::Pass),
         },
-        former: Former::under(Arc::clone(&GUARDS)),
+        former: FormerRules::with_guards(Arc::clone(&GUARDS)),
     }
 }
 
-fn claims(rules: &RedisRules, name: &str, keys: &[(String, bool)]) -> Claims {
-    let mut identity = Identity::default();
-    if let Ok(change) = rules.read_token(Carrier::Name, name.as_bytes()) {
+fn claims(rules: &RedisRules, name: &str, keys: &[(String, bool)]) -> RequestClaims {
+    let mut identity = ConnectionTokens::default();
+    if let Ok(change) = rules.read_token(RedisTokenCarrier::Name, name.as_bytes()) {
         identity.apply(&change);
     }
     let act = act("mset", true, &identity);
-    let keys = keys.iter().map(|(name, write)| Key {
+    let keys = keys.iter().map(|(name, write)| CommandKey {
         name: name.as_bytes(),
         write: *write,
     });
-    let mut notes = Notes::default();
+    let mut notes = RedisScratch::default();
     rules.extract(&act, keys, &mut notes);
     notes.claims
 }
 
 /// All that the gate reads of the claims, without the indexes that depend on their order.
-fn outcome(claims: &Claims) -> String {
-    let told = |objection: super::Objection| {
+fn outcome(claims: &RequestClaims) -> String {
+    let told = |objection: super::RuleObjection| {
         let resource = objection.claim.map(|index| claims.get(index).unwrap().resource);
         let detail = claims.detail(objection);
-        format!("{:?} {:?} {resource:?} {detail}", objection.fault, objection.rule)
+        format!("{:?} {:?} {resource:?} {detail}", objection.kind, objection.rule)
     };
     if let Verdict::Refuse(objection) = claims.verdict() {
         let highest = objection.claim.and_then(|index| claims.highest(index));
@@ -269,8 +270,8 @@ fn the_order_of_the_commands_never_changes_the_verdict_on_a_transaction() {
         let rules = rules(rng, &["r/{id}", "all"]);
         let commands = (0..6).map(|_| claims(&rules, rng.pick(&NAMES), &keys(rng)));
         let mut commands: Vec<_> = commands.filter(|one| one.verdict() == Verdict::Compare).collect();
-        let together = |commands: &[Claims]| {
-            let mut all = Claims::default();
+        let together = |commands: &[RequestClaims]| {
+            let mut all = RequestClaims::default();
             commands.iter().for_each(|one| all.absorb(one).unwrap());
             outcome(&all)
         };
@@ -289,9 +290,9 @@ fn too_many_resources_are_refused_wherever_another_fault_stands() {
         rule.terms = RuleTerms {
             index: rule.index,
             missing: if rule.index == 0 {
-                Missing::Pass
+                MissingTokenPolicy::Pass
             } else {
-                Missing::Deny
+                MissingTokenPolicy::Deny
             },
             ..RuleTerms::default()
         };
@@ -301,8 +302,8 @@ fn too_many_resources_are_refused_wherever_another_fault_stands() {
     keys.push(("b:more".into(), true));
     for _ in 0..2 {
         assert_eq!(
-            claims(&rules, "", &keys).objection().unwrap().fault,
-            Fault::TooMany
+            claims(&rules, "", &keys).objection().unwrap().kind,
+            ObjectionKind::TooMany
         );
         keys.reverse();
     }

@@ -10,131 +10,134 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use self::choice::{Host, Memory};
-pub(crate) use self::choice::{Role, Timeline};
+use self::choice::{HostHistory, PolledHost};
+pub(crate) use self::choice::{PostgresTimeline, ServerRole};
 use super::address::addresses_of;
-use super::asking::{Member, PollError, PollTimes, keep_asking};
-use super::guide::{Finding, Guide, Search};
-use crate::config::{Upstream, Url};
+use super::polling::{PollError, PollTimes, PolledServer, keep_polling};
+use super::primary::{PrimarySearch, SearchHandle, UpstreamStatus};
+use crate::config::{UpstreamConfig, UpstreamUrl};
 use crate::observe::UpstreamState;
 
-/// The search for a listener's URL. `member` makes the present login at one server.
-pub(crate) fn search_writable<M: Member<Answer = Role>>(
-    guide: Guide,
-    member: impl Fn(Upstream) -> M + Clone + Send + Sync + 'static,
-) -> Search {
-    let upstream = guide.listener.upstream.clone();
-    match upstream.url.several() {
-        Some(several) => Box::pin(follow(guide, several.hosts, member)),
-        None => Box::pin(watch_one(guide, move || ByName {
-            member: member(upstream.clone()),
+/// The search for a listener's URL. `make_server` makes the present login at one server.
+pub(crate) fn search_writable<M: PolledServer<Answer = ServerRole>>(
+    search_handle: SearchHandle,
+    make_server: impl Fn(UpstreamConfig) -> M + Clone + Send + Sync + 'static,
+) -> PrimarySearch {
+    let upstream = search_handle.listener.upstream.clone();
+    match upstream.url.server_list() {
+        Some(several) => Box::pin(follow_primary(search_handle, several.hosts, make_server)),
+        None => Box::pin(watch_single_server(search_handle, move || ResolvingServer {
+            server: make_server(upstream.clone()),
             url: upstream.url.clone(),
         })),
     }
 }
 
-async fn follow<M: Member<Answer = Role>>(
-    guide: Guide,
-    urls: Vec<Url>,
-    member: impl Fn(Upstream) -> M + Clone + Send + Sync + 'static,
+async fn follow_primary<M: PolledServer<Answer = ServerRole>>(
+    search_handle: SearchHandle,
+    urls: Vec<UpstreamUrl>,
+    make_server: impl Fn(UpstreamConfig) -> M + Clone + Send + Sync + 'static,
 ) {
-    let listener = &guide.listener;
+    let listener = &search_handle.listener;
     let times = PollTimes::of_search(listener.upstream.connect_timeout);
-    let (sender, mut answers) = mpsc::channel(urls.len());
+    let (sender, mut responses) = mpsc::channel(urls.len());
     let mut tasks = JoinSet::new();
     for (at, url) in urls.iter().enumerate() {
-        let (member, server) = (member.clone(), listener.upstream.at(url));
-        let (common, answers) = (Arc::clone(&listener.common), (at, sender.clone()));
-        tasks.spawn(keep_asking(
+        let (make_server, server) = (make_server.clone(), listener.upstream.at(url));
+        let (common, responses) = (Arc::clone(&listener.shared_values), (at, sender.clone()));
+        tasks.spawn(keep_polling(
             common,
-            move || member(server.clone()),
+            move || make_server(server.clone()),
             times,
-            answers,
+            responses,
         ));
     }
-    let mut hosts: Vec<Host> = urls.into_iter().map(Host::new).collect();
-    while let Some((at, polled)) = answers.recv().await {
-        hosts[at].note_poll(polled, Instant::now());
-        let present = guide.route.server();
-        let finding = guide.with_memory(|memory: &mut Memory, known, since| {
-            memory.choose_with(&hosts, present.as_ref(), known, since)
+    let mut hosts: Vec<PolledHost> = urls.into_iter().map(PolledHost::new).collect();
+    while let Some((at, polled)) = responses.recv().await {
+        hosts[at].record_poll(polled, Instant::now());
+        let present = search_handle.route.server();
+        let status = search_handle.with_history(|history: &mut HostHistory, known, since| {
+            history.choose_with(&hosts, present.as_ref(), known, since)
         });
-        if let Some(finding) = finding.flatten() {
-            guide.tell(finding);
+        if let Some(status) = status.flatten() {
+            search_handle.report(status);
         }
     }
 }
 
 /// Only reports. The clients of a single server keep it, whatever it is.
-async fn watch_one<M: Member<Answer = Role>>(guide: Guide, member: impl Fn() -> M + Send + Sync + 'static) {
-    let upstream = &guide.listener.upstream;
+async fn watch_single_server<M: PolledServer<Answer = ServerRole>>(
+    search_handle: SearchHandle,
+    make_server: impl Fn() -> M + Send + Sync + 'static,
+) {
+    let upstream = &search_handle.listener.upstream;
     let times = PollTimes {
         pause: SINGLE_PAUSE,
-        patience: upstream.connect_timeout,
+        timeout: upstream.connect_timeout,
     };
-    let (sender, mut answers) = mpsc::channel(1);
+    let (sender, mut responses) = mpsc::channel(1);
     let mut task = JoinSet::new();
     tokio::time::sleep(SINGLE_PAUSE).await;
-    let common = Arc::clone(&guide.listener.common);
-    task.spawn(keep_asking(common, member, times, ((), sender)));
-    while let Some(((), polled)) = answers.recv().await {
-        let (state, trouble) = match polled.answer.map(|role| (role.replica, role.is_cluster_up)) {
+    let common = Arc::clone(&search_handle.listener.shared_values);
+    task.spawn(keep_polling(common, make_server, times, ((), sender)));
+    while let Some(((), polled)) = responses.recv().await {
+        let (state, error) = match polled.response.map(|role| (role.replica, role.is_cluster_up)) {
             Ok((_, Some(false))) => (UpstreamState::NoPrimary, Some(CLUSTER_DOWN.into())),
             Ok((None, _)) => (UpstreamState::Primary, None),
             Ok((Some(_), Some(true))) => (UpstreamState::ClusterReplica, None),
             Ok((Some(sign), None)) => {
-                let cure = "point upstream.url at the primary, or let it name all servers or their Sentinels";
+                let hint = "point upstream.url at the primary, or let it name all servers or their Sentinels";
                 (
                     UpstreamState::Replica,
-                    Some(format!("the server takes no writes ({sign}); {cure}")),
+                    Some(format!("the server takes no writes ({sign}); {hint}")),
                 )
             }
             Err(down @ PollError::Down) => (UpstreamState::NoPrimary, Some(down.of(&upstream.url))),
             // The gate needs no right to ask such a server. A wrong login is found by `Protocol::try_login`.
             Err(_) => (UpstreamState::Unknown, None),
         };
-        guide.tell(Finding::of(state, Some(&upstream.url), trouble));
+        search_handle.report(UpstreamStatus::of(state, Some(&upstream.url), error));
     }
 }
 
 /// A member that gives its connection up when its name has moved, because new clients go to the new address.
-struct ByName<M> {
-    member: M,
-    url: Url,
+struct ResolvingServer<M> {
+    server: M,
+    url: UpstreamUrl,
 }
 
-struct NamedLink<L> {
-    link: L,
+struct ResolvedConnection<L> {
+    connection: L,
     /// Those of the name just before the connection was opened.
     addresses: Vec<IpAddr>,
     /// Its first answer always counts. Some names have another address at each lookup.
     is_new: bool,
 }
 
-impl<M: Member> Member for ByName<M> {
-    type Link = NamedLink<M::Link>;
+impl<M: PolledServer> PolledServer for ResolvingServer<M> {
+    type Link = ResolvedConnection<M::Link>;
     type Answer = M::Answer;
 
     fn is_like(&self, other: &Self) -> bool {
-        self.url == other.url && self.member.is_like(&other.member)
+        self.url == other.url && self.server.is_like(&other.server)
     }
 
     async fn open(&self) -> Result<Self::Link, PollError> {
-        Ok(NamedLink {
+        Ok(ResolvedConnection {
             addresses: addresses_of(&self.url).await,
-            link: self.member.open().await?,
+            connection: self.server.open().await?,
             is_new: true,
         })
     }
 
-    async fn ask(&self, named: &mut Self::Link) -> Result<M::Answer, PollError> {
-        if !std::mem::take(&mut named.is_new) {
+    async fn query(&self, resolved: &mut Self::Link) -> Result<M::Answer, PollError> {
+        if !std::mem::take(&mut resolved.is_new) {
             let present = addresses_of(&self.url).await;
-            if !present.is_empty() && present != named.addresses {
-                return Err(PollError::Silent("its name has moved".into()));
+            if !present.is_empty() && present != resolved.addresses {
+                return Err(PollError::NoResponse("its name has moved".into()));
             }
         }
-        self.member.ask(&mut named.link).await
+        self.server.query(&mut resolved.connection).await
     }
 }
 

@@ -8,17 +8,17 @@ mod tables;
 use std::time::Duration;
 
 use super::*;
-use crate::report::Refusal;
-use crate::wire::report::Fencing;
+use crate::report::GateRefusal;
+use crate::wire::report::FencingStatus;
 
 /// A job with one `--via`. Each event takes a millisecond.
 struct Job {
-    judge: Judge,
+    judge: JobJudge,
     now: Moment,
-    connection: ConnectionId,
+    connection: JobConnectionId,
     has_led: bool,
     warnings: Vec<String>,
-    events: Vec<Event>,
+    events: Vec<ConnectionEvent>,
 }
 
 impl Job {
@@ -31,17 +31,17 @@ impl Job {
     }
 
     fn with(strictness: Strictness) -> Job {
-        let mut judge = Judge::new(strictness);
-        let way = judge.add_way("$STORE".into(), WayKind::Via, 1, true);
+        let mut judge = JobJudge::new(strictness);
+        let route = judge.add_route("$STORE".into(), RouteKind::Via, 1, true);
         let port = PortId {
-            way,
+            route,
             gate: 0,
             number: 1,
         };
         Job {
             judge,
             now: Moment(0),
-            connection: ConnectionId { port, serial: 0 },
+            connection: JobConnectionId { port, serial: 0 },
             has_led: true,
             warnings: Vec::new(),
             events: Vec::new(),
@@ -53,35 +53,35 @@ impl Job {
         self.now
     }
 
-    fn note(&mut self, event: Event) {
+    fn record(&mut self, event: ConnectionEvent) {
         let now = self.wait(1);
         self.events.push(event.clone());
-        let warning = self.judge.note(self.connection, event, now);
+        let warning = self.judge.record(self.connection, event, now);
         self.warnings.extend(warning.map(|warning| warning.to_string()));
     }
 
-    fn note_part(&mut self, part: Part<'_>) {
+    fn record_part(&mut self, part: WritePart<'_>) {
         let now = self.wait(1);
-        self.judge.note_part(self.connection, part, now);
+        self.judge.record_part(self.connection, part, now);
     }
 
-    fn note_at_port(&mut self, event: PortEvent) {
+    fn record_at_port(&mut self, event: PortEvent) {
         let now = self.wait(1);
-        let warning = self.judge.note_at_port(self.connection.port, event, now);
+        let warning = self.judge.record_at_port(self.connection.port, event, now);
         self.warnings.extend(warning.map(|warning| warning.to_string()));
     }
 
     /// Later events belong to the new connection.
-    fn connect(&mut self, port: u16) -> ConnectionId {
+    fn connect(&mut self, port: u16) -> JobConnectionId {
         self.connection.serial = self.wait(1).0;
         self.connection.port.number = port;
-        self.note_at_port(PortEvent::Used);
-        self.note(Event::Opened);
+        self.record_at_port(PortEvent::Used);
+        self.record(ConnectionEvent::Opened);
         self.connection
     }
 
-    fn pass(&mut self, fencing: Option<Fencing>) {
-        self.note_at_port(PortEvent::Passed {
+    fn pass(&mut self, fencing: Option<FencingStatus>) {
+        self.record_at_port(PortEvent::Passed {
             what: "a request".into(),
             fencing,
             has_token: self.has_led,
@@ -89,51 +89,54 @@ impl Job {
     }
 
     /// The store answers through a gate.
-    fn answer(&mut self, outcome: Outcome) {
-        self.pass(Some(Fencing::Ok));
-        self.note(Event::Finished(outcome));
+    fn answer(&mut self, outcome: RequestOutcome) {
+        self.pass(Some(FencingStatus::Ok));
+        self.record(ConnectionEvent::Finished(outcome));
     }
 
     fn refuse(&mut self, reason: &str) {
-        self.note(Event::Finished(Outcome::Refused(refused(reason))));
+        self.record(ConnectionEvent::Finished(RequestOutcome::Refused(refused(
+            reason,
+        ))));
     }
 
     fn cut(&mut self, is_reset: bool) {
-        self.note(Event::GateEnded {
+        self.record(ConnectionEvent::GateEnded {
             is_broken: true,
             is_reset,
         });
-        self.note(Event::Closed(Some(End {
+        self.record(ConnectionEvent::Closed(Some(RelayEnd {
             is_by_client: false,
             is_broken: true,
         })));
     }
 
-    /// The gate names the first letter of a key as its resource, if it `answers`.
-    fn end(&mut self, answers: bool) -> Review {
+    /// The gate names the first letter of a key as its resource, if it `responses`.
+    fn end(&mut self, responses: bool) -> JobReview {
         let now = self.wait(1);
         let mut review = self.judge.review(self.has_led, now);
-        while let Some((way, target)) = review.question() {
-            let resources = answers.then(|| target.name[..1].to_owned());
-            review.note_resources(way, resources.into_iter().collect());
+        while let Some((route, target)) = review.query() {
+            let resources = responses.then(|| target.name[..1].to_owned());
+            review.record_resources(route, resources.into_iter().collect());
         }
         review
     }
 }
 
-fn write(key: &str) -> Request {
-    let target = Target::named(key.as_bytes());
-    Request::new(format!("SET {key}"), true).with(Effect::Write(Fingerprint::of(key)), Some(target))
+fn write(key: &str) -> JobRequest {
+    let target = JobRequestTarget::named(key.as_bytes());
+    JobRequest::new(format!("SET {key}"), true)
+        .with(RequestEffect::Write(WriteFingerprint::of(key)), Some(target))
 }
 
-fn read() -> Request {
-    Request::new("GET".into(), false).with(Effect::Read, None)
+fn read() -> JobRequest {
+    JobRequest::new("GET".into(), false).with(RequestEffect::Read, None)
 }
 
-fn refused(reason: &str) -> Refused {
-    Refused {
-        refusal: Refusal::read(reason),
-        cure: "",
+fn refused(reason: &str) -> RefusalWithHint {
+    RefusalWithHint {
+        refusal: GateRefusal::read(reason),
+        hint: "",
         counts_for_reads: false,
     }
 }

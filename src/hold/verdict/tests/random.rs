@@ -15,12 +15,12 @@ fn under_exact_success_is_shown_only_if_each_write_or_a_later_equal_one_has_reac
         let mut world = World::run(seed, Strictness::Exact);
         let verdict = world.job.end(true).verdict();
         counts[match verdict {
-            Verdict::Shown => usize::from(world.model.lost().next().is_some()),
-            Verdict::Refuted(_) => 2,
-            Verdict::Unknown(_) => 3,
+            JobVerdict::Shown => usize::from(world.model.lost().next().is_some()),
+            JobVerdict::Refuted(_) => 2,
+            JobVerdict::Unknown(_) => 3,
         }] += 1;
         assert!(
-            verdict != Verdict::Shown || world.model.is_complete(),
+            verdict != JobVerdict::Shown || world.model.is_complete(),
             "seed {seed}: {:?}",
             world.model
         );
@@ -34,9 +34,9 @@ fn strict_alone_warns_exactly_where_only_exact_fails() {
     for seed in 0..SEEDS {
         let [strict, exact] =
             [Strictness::Strict, Strictness::Exact].map(|level| World::run(seed, level).job.end(true));
-        if strict.verdict() == Verdict::Shown && strict.unrepeated().next().is_some() {
+        if strict.verdict() == JobVerdict::Shown && strict.unrepeated().next().is_some() {
             warnings += 1;
-            assert_ne!(exact.verdict(), Verdict::Shown, "seed {seed}");
+            assert_ne!(exact.verdict(), JobVerdict::Shown, "seed {seed}");
         } else {
             assert_eq!(exact.verdict(), strict.verdict(), "seed {seed}");
         }
@@ -51,7 +51,7 @@ fn a_job_that_repeats_all_that_it_has_lost_succeeds_unless_its_token_was_refused
         world.repeat_all(false);
         let verdict = world.job.end(true).verdict();
         assert_eq!(
-            verdict == Verdict::Shown,
+            verdict == JobVerdict::Shown,
             !world.model.was_stale,
             "seed {seed}: {verdict:?}"
         );
@@ -59,11 +59,11 @@ fn a_job_that_repeats_all_that_it_has_lost_succeeds_unless_its_token_was_refused
 }
 
 #[test]
-fn a_gate_that_answers_no_question_makes_no_success() {
+fn a_gate_that_answers_no_query_makes_no_success() {
     for seed in 0..SEEDS {
-        let verdict = |answers| World::run(seed, Strictness::Strict).job.end(answers).verdict();
+        let verdict = |responses| World::run(seed, Strictness::Strict).job.end(responses).verdict();
         assert!(
-            verdict(false) != Verdict::Shown || verdict(true) == Verdict::Shown,
+            verdict(false) != JobVerdict::Shown || verdict(true) == JobVerdict::Shown,
             "seed {seed}"
         );
     }
@@ -72,7 +72,7 @@ fn a_gate_that_answers_no_question_makes_no_success() {
 #[test]
 fn the_jobs_make_each_kind_of_event_and_outcome() {
     let worlds = (0..SEEDS / 4).map(|seed| World::run(seed, Strictness::Exact));
-    let events: Vec<Event> = worlds.flat_map(|world| world.job.events).collect();
+    let events: Vec<ConnectionEvent> = worlds.flat_map(|world| world.job.events).collect();
     // A new kind doesn't compile until it is listed here, and then fails until a job makes it.
     macro_rules! assert_has_all {
         ($all:expr, $type:ident: $($kind:ident)*) => {
@@ -80,13 +80,13 @@ fn the_jobs_make_each_kind_of_event_and_outcome() {
             assert_eq!(made, BTreeSet::from([$(stringify!($kind)),*]));
         };
     }
-    assert_has_all!(events.iter(), Event: Opened Delayed Command LogsIn Sent Extended AnswerBegan PathExists Exempt IsWrite IsRead Finished Unsent
+    assert_has_all!(events.iter(), ConnectionEvent: Opened Delayed Command LogsIn Sent Extended ResponseBegan PathExists Exempt IsWrite IsRead Finished Unsent
         RolledBack Aborted Upgraded Plain BytesSent BytesReceived Probed Goodbye ClientEnded GateEnded Closed);
     let outcomes = events.iter().filter_map(|event| match event {
-        Event::Finished(outcome) => Some(outcome),
+        ConnectionEvent::Finished(outcome) => Some(outcome),
         _ => None,
     });
-    assert_has_all!(outcomes, Outcome: Done Uncommitted Declined Unavailable NoSession Intercepted WrongLogin Refused Failed);
+    assert_has_all!(outcomes, RequestOutcome: Done Uncommitted Declined Unavailable NoSession Intercepted WrongLogin Refused Failed);
 }
 
 const SEEDS: u64 = 300;

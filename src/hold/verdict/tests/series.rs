@@ -5,18 +5,22 @@ use super::*;
 /// Each request is one byte: 0 for a read, or else the key and the data of a write.
 struct Bytes;
 
-impl ReadRequest for Bytes {
-    fn request(&self, bytes: &[u8]) -> Request {
+impl SeriesParser for Bytes {
+    fn request(&self, bytes: &[u8]) -> JobRequest {
         match bytes[0] {
             0 => read(),
             key => write(&char::from(b'a' + key % 3).to_string().repeat(key.into())),
         }
     }
 
-    fn parts(&self, bytes: &[u8], tell: &mut dyn FnMut(Part<'_>)) {
-        [Part::Head(Fingerprint::of("SET")), Part::Data(bytes), Part::End]
-            .into_iter()
-            .for_each(tell);
+    fn parts(&self, bytes: &[u8], on_part: &mut dyn FnMut(WritePart<'_>)) {
+        [
+            WritePart::Head(WriteFingerprint::of("SET")),
+            WritePart::Data(bytes),
+            WritePart::End,
+        ]
+        .into_iter()
+        .for_each(on_part);
     }
 }
 
@@ -25,14 +29,14 @@ struct Pipelines {
     job: Job,
     has_series: bool,
     /// Each with the number of its unanswered requests.
-    connections: [(ConnectionId, usize); 2],
+    connections: [(JobConnectionId, usize); 2],
     dice: u64,
 }
 
 impl Pipelines {
-    fn play(seed: u64, strictness: Strictness, has_series: bool) -> Review {
+    fn play(seed: u64, strictness: Strictness, has_series: bool) -> JobReview {
         let mut job = Job::with(strictness);
-        job.pass(Some(Fencing::Ok));
+        job.pass(Some(FencingStatus::Ok));
         let mut pipelines = Pipelines {
             connections: [(); 2].map(|()| (job.connect(1), 0)),
             job,
@@ -51,7 +55,7 @@ impl Pipelines {
     }
 
     fn roll(&mut self, sides: usize) -> usize {
-        self.dice = Fingerprint::of(self.dice).0;
+        self.dice = WriteFingerprint::of(self.dice).0;
         self.dice as usize % sides
     }
 
@@ -66,9 +70,12 @@ impl Pipelines {
                 self.succeed(which, count);
             }
             7 | 8 => {
-                let outcomes = [Outcome::Unavailable, Outcome::Refused(refused("draining"))];
+                let outcomes = [
+                    RequestOutcome::Unavailable,
+                    RequestOutcome::Refused(refused("draining")),
+                ];
                 let outcome = outcomes[self.roll(2)].clone();
-                self.job.note(Event::Finished(outcome));
+                self.job.record(ConnectionEvent::Finished(outcome));
                 self.connections[which].1 -= 1;
             }
             _ => {
@@ -87,12 +94,12 @@ impl Pipelines {
         if self.has_series {
             let ends = (1..=bytes.len() as u32).collect();
             let reader = Box::new(Bytes);
-            return judge.note_series(id, Series { bytes, ends, reader }, now);
+            return judge.record_series(id, RequestSeries { bytes, ends, reader }, now);
         }
         for request in bytes.chunks(1) {
-            judge.note(id, Event::Sent(Bytes.request(request)), now);
+            judge.record(id, ConnectionEvent::Sent(Bytes.request(request)), now);
             if request != [0] {
-                Bytes.parts(request, &mut |part| judge.note_part(id, part, now));
+                Bytes.parts(request, &mut |part| judge.record_part(id, part, now));
             }
         }
     }
@@ -101,10 +108,13 @@ impl Pipelines {
         let (id, now) = (self.connections[which].0, self.job.wait(1));
         self.connections[which].1 -= count;
         match self.has_series {
-            true => self.job.judge.note_done(id, count, now),
-            false => {
-                (0..count).for_each(|_| _ = self.job.judge.note(id, Event::Finished(Outcome::Done), now))
-            }
+            true => self.job.judge.record_done(id, count, now),
+            false => (0..count).for_each(|_| {
+                _ = self
+                    .job
+                    .judge
+                    .record(id, ConnectionEvent::Finished(RequestOutcome::Done), now)
+            }),
         }
     }
 }
@@ -112,7 +122,7 @@ impl Pipelines {
 #[test]
 fn a_series_gives_the_verdict_of_its_single_requests() {
     // Of several failures from the same moment, any can be the cause.
-    let summary = |review: Review| {
+    let summary = |review: JobReview| {
         let has_succeeded = review
             .verdict()
             .objection(review.strictness != Strictness::Lenient)
@@ -122,7 +132,8 @@ fn a_series_gives_the_verdict_of_its_single_requests() {
     for strictness in [Strictness::Lenient, Strictness::Strict, Strictness::Exact] {
         let mut failures = 0;
         for seed in 0..500 {
-            let [single, series] = [false, true].map(|way| summary(Pipelines::play(seed, strictness, way)));
+            let [single, series] =
+                [false, true].map(|route| summary(Pipelines::play(seed, strictness, route)));
             assert_eq!(series, single, "{strictness:?}, seed {seed}");
             failures += usize::from(!single.0);
         }

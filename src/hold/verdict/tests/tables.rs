@@ -92,13 +92,13 @@ fn without_strict_nothing_else_changes_the_exit_code() {
     ];
     for steps in rows {
         let verdict = play(false, steps);
-        assert_eq!(verdict, Verdict::Unknown(Cause::NotStrict), "{steps}");
+        assert_eq!(verdict, JobVerdict::Unknown(VerdictCause::NotStrict), "{steps}");
         assert_eq!(verdict.objection(false), None);
     }
 }
 
 #[test]
-fn success_needs_an_answer_of_the_store_behind_a_fence() {
+fn success_needs_a_response_of_the_store_behind_a_fence() {
     check(
         true,
         &[
@@ -131,22 +131,22 @@ fn success_needs_an_answer_of_the_store_behind_a_fence() {
 }
 
 #[test]
-fn a_way_without_a_connection_is_a_doubt() {
+fn a_route_without_a_connection_is_a_doubt() {
     for (kind, wanted) in [
-        (WayKind::Via, "has sent nothing to B"),
-        (WayKind::Catch, "B has caught no connection"),
+        (RouteKind::Via, "has sent nothing to B"),
+        (RouteKind::Catch, "B has caught no connection"),
     ] {
         let mut job = Job::new(true);
-        job.judge.add_way("B".into(), kind, 1, true);
+        job.judge.add_route("B".into(), kind, 1, true);
         job.connect(1);
-        job.note(Event::Sent(write("a1")));
-        job.answer(Outcome::Done);
+        job.record(ConnectionEvent::Sent(write("a1")));
+        job.answer(RequestOutcome::Done);
         assert_is(&job.end(true).verdict(), &format!("unknown: {wanted}"), "");
     }
 }
 
 #[test]
-fn a_way_may_be_skipped_only_by_a_job_that_never_connects() {
+fn a_route_may_be_skipped_only_by_a_job_that_never_connects() {
     for (connects, wanted) in [(false, "shown"), (true, "unknown: no gate has confirmed")] {
         let mut job = Job::new(true);
         if connects {
@@ -292,7 +292,7 @@ fn a_write_in_a_transaction_counts_at_its_commit() {
 }
 
 #[test]
-fn a_failed_prelude_stands_for_the_write_that_may_have_followed() {
+fn a_failed_setup_request_stands_for_the_write_that_may_have_followed() {
     check(
         true,
         &[
@@ -334,7 +334,7 @@ fn a_failed_prelude_stands_for_the_write_that_may_have_followed() {
 }
 
 #[test]
-fn the_last_bytes_of_plain_tcp_need_an_answer_or_a_store_that_is_alive() {
+fn the_last_bytes_of_plain_tcp_need_a_response_or_a_store_that_is_alive() {
     check(
         true,
         &[
@@ -437,7 +437,7 @@ fn a_refused_login_is_a_warning_only_if_its_request_never_gets_in() {
 }
 
 #[test]
-fn a_failed_job_learns_of_a_lost_write_or_of_its_last_trouble() {
+fn a_failed_job_learns_of_a_lost_write_or_of_its_last_error() {
     let rows = [
         (
             true,
@@ -475,11 +475,13 @@ fn more_failed_writes_than_can_be_kept_are_no_success() {
     let mut job = Job::new(true);
     job.connect(1);
     for number in 0..=repetitions::KEPT_MAX {
-        job.note(Event::Sent(write(&format!("a{number}"))));
-        job.note(Event::Finished(Outcome::Failed(Failure::timed_out())));
+        job.record(ConnectionEvent::Sent(write(&format!("a{number}"))));
+        job.record(ConnectionEvent::Finished(RequestOutcome::Failed(
+            RequestFailure::timed_out(),
+        )));
     }
-    job.note(Event::Sent(write("a")));
-    job.answer(Outcome::Done);
+    job.record(ConnectionEvent::Sent(write("a")));
+    job.answer(RequestOutcome::Done);
     assert_is(&job.end(true).verdict(), "unknown: more than 100000 writes", "");
 }
 
@@ -540,7 +542,7 @@ fn under_exact_only_the_same_write_repeats_a_failed_one() {
         steps.split("; ").for_each(|words| step(&mut job, words));
         assert_is(&job.end(true).verdict(), wanted, steps);
         let review = run(true, steps).end(true);
-        assert_eq!(review.verdict(), Verdict::Shown, "{steps}");
+        assert_eq!(review.verdict(), JobVerdict::Shown, "{steps}");
         assert_eq!(
             review.unrepeated().count(),
             usize::from(wanted != "shown"),
@@ -562,7 +564,7 @@ fn under_exact_a_repetition_of_unseen_values_keeps_the_verdict_and_gives_a_warni
         job.connect(1);
         steps.split("; ").for_each(|words| step(&mut job, words));
         let review = job.end(true);
-        assert_eq!(review.verdict(), Verdict::Shown, "{steps}");
+        assert_eq!(review.verdict(), JobVerdict::Shown, "{steps}");
         assert_eq!(review.assumptions().count(), warnings, "{steps}");
         assert_eq!(run(true, steps).end(true).assumptions().count(), 0, "{steps}");
     }
@@ -572,10 +574,10 @@ fn under_exact_a_repetition_of_unseen_values_keeps_the_verdict_and_gives_a_warni
 fn under_exact_a_failed_transaction_with_more_writes_than_can_be_kept_is_no_success() {
     let mut job = Job::with(Strictness::Exact);
     job.connect(1);
-    job.note(Event::Sent(write("a")));
+    job.record(ConnectionEvent::Sent(write("a")));
     // The later write repeats all of these that are kept.
     for _ in 0..repetitions::KEPT_MAX {
-        job.note_part(Part::Head(Fingerprint::of("a")));
+        job.record_part(WritePart::Head(WriteFingerprint::of("a")));
     }
     for words in ["put x", "queued", "draining", "put y", "done"] {
         step(&mut job, words);
@@ -620,11 +622,11 @@ fn check(is_strict: bool, rows: &[(&str, &str)]) {
 }
 
 /// `wanted` has the kind of the verdict, and a part of its cause.
-fn assert_is(verdict: &Verdict, wanted: &str, steps: &str) {
+fn assert_is(verdict: &JobVerdict, wanted: &str, steps: &str) {
     let (kind, cause) = match verdict {
-        Verdict::Shown => ("shown", String::new()),
-        Verdict::Refuted(cause) => ("refuted", cause.to_string()),
-        Verdict::Unknown(cause) => ("unknown", cause.to_string()),
+        JobVerdict::Shown => ("shown", String::new()),
+        JobVerdict::Refuted(cause) => ("refuted", cause.to_string()),
+        JobVerdict::Unknown(cause) => ("unknown", cause.to_string()),
     };
     let (wanted_kind, words) = wanted.split_once(": ").unwrap_or((wanted, ""));
     assert!(

@@ -6,28 +6,28 @@
 use parking_lot::Mutex;
 
 use super::effect;
-use super::head::Head;
-use crate::base::field::{Override, overridden_by};
+use super::head::RawHttpHead;
+use crate::base::field::{OverrideKind, overridden_by};
 use crate::base::percent;
-use crate::hold::verdict::{Effect, Event};
-use crate::hold::via::Port;
+use crate::hold::verdict::{ConnectionEvent, RequestEffect};
+use crate::hold::via::LocalPort;
 use crate::report::WritingRead;
-use crate::wire::report::Access;
+use crate::wire::report::RequestAccess;
 
 /// What the gates have said so far, each entry with the index of its way.
 #[derive(Default)]
-pub(in crate::hold) struct WritingReads(Mutex<Vec<(usize, WritingRead)>>);
+pub(in crate::hold) struct KnownWritingReads(Mutex<Vec<(usize, WritingRead)>>);
 
 /// What `hold` has assumed of one request.
-pub(super) struct Assumption {
-    by_method: Access,
+pub(super) struct AccessAssumption {
+    by_method: RequestAccess,
     pub(super) is_write: bool,
     /// For a request that is taken for a read: its effect and its place if it is a write after all.
-    otherwise: Option<(Effect, WritingRead)>,
+    otherwise: Option<(RequestEffect, WritingRead)>,
 }
 
-impl WritingReads {
-    pub(in crate::hold) fn add(&self, way: usize, read: WritingRead) {
+impl KnownWritingReads {
+    pub(in crate::hold) fn add(&self, route: usize, read: WritingRead) {
         let mut known = self.0.lock();
         // After that many, the method counts for all paths. No further entry can follow then.
         let path_start = if known.len() < KNOWN_MAX {
@@ -35,22 +35,22 @@ impl WritingReads {
         } else {
             "/".into()
         };
-        known.push((way, WritingRead { path_start, ..read }));
+        known.push((route, WritingRead { path_start, ..read }));
     }
 
-    fn include(&self, way: usize, head: &Head) -> bool {
+    fn include(&self, route: usize, head: &RawHttpHead) -> bool {
         let known = self.0.lock();
-        let mut of_way = known.iter().filter(|(own, _)| *own == way);
-        of_way.any(|(_, read)| read.includes(head.method(), head.path()))
+        let mut of_route = known.iter().filter(|(own, _)| *own == route);
+        of_route.any(|(_, read)| read.includes(head.method(), head.path()))
     }
 }
 
-impl Assumption {
-    pub(super) fn of(head: &Head, port: &Port) -> Assumption {
-        let by_method = Access::of(head.describe().1);
-        let is_write = by_method == Access::Write
+impl AccessAssumption {
+    pub(super) fn of(head: &RawHttpHead, port: &LocalPort) -> AccessAssumption {
+        let by_method = RequestAccess::of(head.describe().1);
+        let is_write = by_method == RequestAccess::Write
             || names_other_method(head)
-            || port.reporter.writing_reads.include(port.id.way, head);
+            || port.reporter.writing_reads.include(port.id.route, head);
         let otherwise = (!is_write).then(|| {
             let path = percent::decoded(head.path()).unwrap_or_default();
             let place = WritingRead {
@@ -59,7 +59,7 @@ impl Assumption {
             };
             (effect::effect(head, &effect::target(head), true), place)
         });
-        Assumption {
+        AccessAssumption {
             by_method,
             is_write,
             otherwise,
@@ -68,23 +68,27 @@ impl Assumption {
 
     /// The correction for the judge, if the gate's answer contradicts the assumption. A second try is then taken for a
     /// write from its start.
-    pub(super) fn correct(self, told: Option<Access>, port: &Port) -> Option<Event> {
-        match (told.unwrap_or(self.by_method), self.otherwise) {
-            (Access::Read, None) => Some(Event::IsRead),
-            (Access::Write, Some((effect, place))) => {
-                port.reporter.writing_reads.add(port.id.way, place);
-                Some(Event::IsWrite(effect))
+    pub(super) fn correct(
+        self,
+        reported: Option<RequestAccess>,
+        port: &LocalPort,
+    ) -> Option<ConnectionEvent> {
+        match (reported.unwrap_or(self.by_method), self.otherwise) {
+            (RequestAccess::Read, None) => Some(ConnectionEvent::IsRead),
+            (RequestAccess::Write, Some((effect, place))) => {
+                port.reporter.writing_reads.add(port.id.route, place);
+                Some(ConnectionEvent::IsWrite(effect))
             }
-            (Access::Read, Some(_)) | (Access::Write, None) => None,
+            (RequestAccess::Read, Some(_)) | (RequestAccess::Write, None) => None,
         }
     }
 }
 
 /// The gate refuses such a request, or judges it under that method too.
-fn names_other_method(head: &Head) -> bool {
+fn names_other_method(head: &RawHttpHead) -> bool {
     let query = head.target().split_once('?').map_or("", |(_, query)| query);
     head.fields()
-        .any(|(name, _)| overridden_by(name) == Some(Override::Method))
+        .any(|(name, _)| overridden_by(name) == Some(OverrideKind::Method))
         || query.split('&').any(|field| field.starts_with("_method="))
 }
 

@@ -2,12 +2,12 @@
 
 use std::net::IpAddr;
 
-use super::head::Head;
-use crate::hold::verdict::{Effect, Fingerprint, Target};
+use super::head::RawHttpHead;
+use crate::hold::verdict::{JobRequestTarget, RequestEffect, WriteFingerprint};
 use crate::wire::report::QUESTION_FIELD;
 
 /// The path and the query, without the parameters that differ in a second try.
-pub(super) fn target(head: &Head) -> Target {
+pub(super) fn target(head: &RawHttpHead) -> JobRequestTarget {
     let query = head.target().split_once('?').map_or("", |(_, query)| query);
     let stays = |parameter: &&str| {
         let parameter = parameter.to_ascii_lowercase();
@@ -15,13 +15,13 @@ pub(super) fn target(head: &Head) -> Target {
     };
     let kept: Vec<&str> = query.split('&').filter(stays).collect();
     let mark = if kept.is_empty() { "" } else { "?" };
-    Target {
+    JobRequestTarget {
         name: format!("{}{mark}{}", head.path(), kept.join("&")),
         host: head.field("host").map(str::to_owned),
     }
 }
 
-pub(super) fn effect(head: &Head, target: &Target, is_write: bool) -> Effect {
+pub(super) fn effect(head: &RawHttpHead, target: &JobRequestTarget, is_write: bool) -> RequestEffect {
     let method = head.method();
     // The gate answers these itself.
     if method == "HEAD"
@@ -30,22 +30,22 @@ pub(super) fn effect(head: &Head, target: &Target, is_write: bool) -> Effect {
             .or(head.field(QUESTION_FIELD))
             .is_some()
     {
-        return Effect::None;
+        return RequestEffect::None;
     }
     if !is_write || matches!(method, "QUERY" | "TRACE" | "UNLOCK") {
-        return Effect::Read;
+        return RequestEffect::Read;
     }
     // The path of a PUT says what it changes. Other methods may have that in their body.
     let digests = DIGESTS.map(|name| head.field(name).filter(|_| method != "PUT"));
-    let fingerprint = Fingerprint::of((method, target, head.field("destination"), digests));
+    let fingerprint = WriteFingerprint::of((method, target, head.field("destination"), digests));
     match method == "MKCOL" || method == "PUT" && is_folder(head, target) {
-        true => Effect::NewFolder(fingerprint),
-        false => Effect::Write(fingerprint),
+        true => RequestEffect::NewFolder(fingerprint),
+        false => RequestEffect::Write(fingerprint),
     }
 }
 
 /// What the same write has in its head too, for `--exact`. `None` if the request is no write.
-pub(super) fn head_of_write(head: &Head, is_write: bool) -> Option<Fingerprint> {
+pub(super) fn head_of_write(head: &RawHttpHead, is_write: bool) -> Option<WriteFingerprint> {
     let target = target(head);
     effect(head, &target, is_write).fingerprint()?;
     let fields = head
@@ -55,17 +55,22 @@ pub(super) fn head_of_write(head: &Head, is_write: bool) -> Option<Fingerprint> 
     fields.sort();
     // A client may begin its upload again, with another id. But the end of an upload doesn't delete its object.
     let is_of_upload = head.target().contains("uploadId=");
-    Some(Fingerprint::of((head.method(), target, is_of_upload, fields)))
+    Some(WriteFingerprint::of((
+        head.method(),
+        target,
+        is_of_upload,
+        fields,
+    )))
 }
 
 /// Whether a field says how, when or by whom a request is sent. Any other field may be data, and so is all metadata.
 fn may_differ(name: &str) -> bool {
-    let is_of_try = |word| WORDS_OF_A_TRY.split(' ').any(|known| known == word);
-    !name.contains("-meta-") && name.split('-').any(is_of_try)
+    let is_per_attempt = |word| PER_ATTEMPT_WORDS.split(' ').any(|known| known == word);
+    !name.contains("-meta-") && name.split('-').any(is_per_attempt)
 }
 
 /// Whether a PUT creates a bucket of S3, or the marker of a folder.
-fn is_folder(head: &Head, target: &Target) -> bool {
+fn is_folder(head: &RawHttpHead, target: &JobRequestTarget) -> bool {
     let path = &target.name;
     let is_empty = head.field("content-length").is_none_or(|len| len == "0")
         && head
@@ -91,7 +96,7 @@ const CHANGING: [&str; 6] = [
     "expires=",
     "uploadid=",
 ];
-const WORDS_OF_A_TRY: &str = "authorization auth signature token cookie nonce dpop date time timestamp timeout deadline \
+const PER_ATTEMPT_WORDS: &str = "authorization auth signature token cookie nonce dpop date time timestamp timeout deadline \
     request requestid correlation invocation idempotency attempt retry client agent referer \
     trace traceparent tracestate baggage b3 datadog newrelic accept connection keep te expect upgrade http2 if";
 const DIGESTS: [&str; 3] = ["content-md5", "x-amz-content-sha256", "x-amz-checksum-crc32"];

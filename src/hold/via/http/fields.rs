@@ -3,14 +3,14 @@
 //! There is one exception. A request may carry another token in another field, for example from a `hold` with
 //! another `--header`. What it says about that token's lock stays, and this `hold` adds its locks to the list.
 
-use super::head::Head;
+use super::head::RawHttpHead;
 use super::signed::covers;
 use crate::hold::DEFAULT_HEADER;
-use crate::hold::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD, Presented, is_holder};
-use crate::hold::via::Port;
+use crate::hold::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD, PresentedTokens, is_holder};
+use crate::hold::via::LocalPort;
 
 /// For a command that has no token yet.
-pub(super) fn withhold(head: &mut Head, port: &Port) {
+pub(super) fn withhold(head: &mut RawHttpHead, port: &LocalPort) {
     if head.field(&port.header).is_some() {
         for field in [&port.header, NAME_FIELD, LIST_FIELD] {
             head.set(field, None);
@@ -21,13 +21,13 @@ pub(super) fn withhold(head: &mut Head, port: &Port) {
     }
 }
 
-pub(super) fn present(head: &mut Head, own: &Presented, port: &Port) {
+pub(super) fn present(head: &mut RawHttpHead, own: &PresentedTokens, port: &LocalPort) {
     let has = |field: &str| head.field(field).is_some();
     let is_from_hold = head.field(HOLDER_FIELD).is_some_and(is_holder);
     let has_other_token = !has(&port.header) && (is_from_hold || has(DEFAULT_HEADER));
     let keeps_holder = is_from_hold && has_other_token || covers(head, HOLDER_FIELD);
     let (name, list) = match has_other_token {
-        true => together(head.field(NAME_FIELD), head.field(LIST_FIELD), own),
+        true => merge_locks(head.field(NAME_FIELD), head.field(LIST_FIELD), own),
         false => (own.name().map(str::to_owned), own.list().map(str::to_owned)),
     };
     if !keeps_holder {
@@ -47,7 +47,11 @@ pub(super) fn present(head: &mut Head, own: &Presented, port: &Port) {
 }
 
 /// The name and the list for a request that came with this `name` and this `list` for another token.
-fn together(name: Option<&str>, list: Option<&str>, own: &Presented) -> (Option<String>, Option<String>) {
+fn merge_locks(
+    name: Option<&str>,
+    list: Option<&str>,
+    own: &PresentedTokens,
+) -> (Option<String>, Option<String>) {
     let entry = own.name().map(|name| format!("{name}={}", own.token()));
     let added = entry.as_deref().or(own.list());
     let is_unnamed = added.is_none() || name.is_none() && list.is_none();

@@ -12,9 +12,9 @@ use hyper::{Request, Response, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
 
-use crate::hold::via::opening::Link;
+use crate::hold::via::opening::RelaySocket;
 
-pub(super) async fn serve(client: Link, port: u16) {
+pub(super) async fn serve(client: RelaySocket, port: u16) {
     client.stream.forgive();
     let service = service_fn(move |request| forward(request, port));
     let mut builder = Builder::new(TokioExecutor::new());

@@ -1,17 +1,17 @@
 //! The head of a request or of an answer, as lines. A line that is not changed is forwarded as it came, also a
 //! malformed one, so that the gate judges what the client has sent.
 
-use super::names::Names;
+use super::names::UrlTranslator;
 
-pub(super) struct Head {
+pub(super) struct RawHttpHead {
     /// The first line, with the empty lines before it.
     start: Vec<u8>,
     /// Each line with its end, and with the lines that continue it. The last one is the empty line.
     lines: Vec<Vec<u8>>,
 }
 
-impl Head {
-    pub(super) fn read(bytes: &[u8]) -> Head {
+impl RawHttpHead {
+    pub(super) fn read(bytes: &[u8]) -> RawHttpHead {
         let (mut start, mut lines) = (Vec::new(), Vec::<Vec<u8>>::new());
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
             match lines.last_mut() {
@@ -20,7 +20,7 @@ impl Head {
                 Some(_) | None => lines.push(line.to_vec()),
             }
         }
-        Head { start, lines }
+        RawHttpHead { start, lines }
     }
 
     pub(super) fn written(&self) -> Vec<u8> {
@@ -104,7 +104,7 @@ impl Head {
     }
 
     /// Puts the gate's name in place of the local port, wherever the gate or the store compare it with `Host`.
-    pub(super) fn name_gate(&mut self, names: &Names) {
+    pub(super) fn translate_to_gate(&mut self, names: &UrlTranslator) {
         if let Some(target) = names.to_gate(self.target()).filter(|_| self.is_absolute()) {
             let start = String::from_utf8_lossy(&self.start).replacen(self.target(), &target, 1);
             self.start = start.into_bytes();

@@ -2,10 +2,10 @@
 
 use std::net::SocketAddr;
 
-use crate::base::url::Host;
-use crate::hold::via::Port;
+use crate::base::url::UrlHost;
+use crate::hold::via::LocalPort;
 
-pub(super) struct Names {
+pub(super) struct UrlTranslator {
     local_port: u16,
     /// `http` or `https`.
     scheme: String,
@@ -15,13 +15,13 @@ pub(super) struct Names {
     address: Option<SocketAddr>,
 }
 
-impl Names {
-    pub(super) fn new(port: &Port, address: Option<SocketAddr>) -> Names {
-        let place = &port.gate.places[0];
-        Names {
+impl UrlTranslator {
+    pub(super) fn new(port: &LocalPort, address: Option<SocketAddr>) -> UrlTranslator {
+        let place = &port.gate.hosts[0];
+        UrlTranslator {
             local_port: port.id.number,
             scheme: place.scheme.clone(),
-            host: place.host.clone(),
+            host: place.display_name.clone(),
             address,
         }
     }
@@ -83,5 +83,5 @@ fn split(text: &str) -> Option<(Option<&'static str>, &str, &str)> {
 /// `NAME:PORT` in small letters.
 fn address(host: &str, scheme: &str) -> Option<String> {
     let usual = if scheme == "https" { 443 } else { 80 };
-    Some(Host::read(host)?.address(usual).to_ascii_lowercase())
+    Some(UrlHost::read(host)?.address(usual).to_ascii_lowercase())
 }

@@ -12,15 +12,15 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
-use super::head::Head;
-use super::names::Names;
-use super::own_answer;
-use crate::hold::via::Port;
-use crate::net::ask;
+use super::head::RawHttpHead;
+use super::names::UrlTranslator;
+use super::own_response;
+use crate::hold::via::LocalPort;
+use crate::net::send_request;
 use crate::wire::report::QUESTION_FIELD;
 
 /// What is known about the signatures at one local port.
-pub(in crate::hold::via) struct Signed {
+pub(in crate::hold::via) struct SignedRequests {
     /// In seconds since 1970. Nothing older was signed for this port.
     opened_at: i64,
     /// The signatures of URLs that named the gate before `hold` has changed them.
@@ -29,15 +29,15 @@ pub(in crate::hold::via) struct Signed {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum SignatureLocation {
     InField,
     /// A presigned URL. Somebody else may have made it, for another name.
     InQuery,
 }
 
-impl Signed {
-    pub(in crate::hold::via) fn new() -> Signed {
-        Signed {
+impl SignedRequests {
+    pub(in crate::hold::via) fn new() -> SignedRequests {
+        SignedRequests {
             opened_at: Utc::now().timestamp(),
             for_gate: Mutex::default(),
             routes_by_name: OnceCell::new(),
@@ -46,10 +46,10 @@ impl Signed {
 
     /// `None` if the request has no signature that could be for the local port. Version 2 of S3's signatures and
     /// the policy of a form don't cover `Host`.
-    pub(super) fn kind(&self, head: &Head) -> Option<Kind> {
+    pub(super) fn kind(&self, head: &RawHttpHead) -> Option<SignatureLocation> {
         let authorization = head.field("authorization").unwrap_or_default();
         if authorization.starts_with("AWS4-") || authorization.contains("SignedHeaders=") {
-            return Some(Kind::InField);
+            return Some(SignatureLocation::InField);
         }
         let signature =
             parameter(head.target(), "signedheaders").and(parameter(head.target(), "signature"))?;
@@ -57,11 +57,11 @@ impl Signed {
             .map(|date| NaiveDateTime::parse_from_str(date, "%Y%m%dT%H%M%SZ"));
         let is_older = matches!(date, Some(Ok(date)) if date.and_utc().timestamp() < self.opened_at);
         let is_for_gate = is_older || is_inherited(signature) || self.for_gate.lock().contains(signature);
-        (!is_for_gate).then_some(Kind::InQuery)
+        (!is_for_gate).then_some(SignatureLocation::InQuery)
     }
 
     /// The client gets this URL with the local port in place of its host.
-    pub(super) fn note_translated(&self, url: &str, names: &Names) {
+    pub(super) fn record_translated(&self, url: &str, names: &UrlTranslator) {
         if let Some(signature) = parameter(url, "signature").filter(|_| names.to_gate(url).is_none()) {
             let mut for_gate = self.for_gate.lock();
             if for_gate.len() == KEPT_MAX {
@@ -72,7 +72,7 @@ impl Signed {
     }
 
     /// The answer to a signed request that would not reach the gate.
-    pub(super) async fn refusal(&self, head: &Head, port: &Port) -> Option<Vec<u8>> {
+    pub(super) async fn refusal(&self, head: &RawHttpHead, port: &LocalPort) -> Option<Vec<u8>> {
         let routes_by_name = self
             .routes_by_name
             .get_or_init(|| routes_by_name(head.path(), port));
@@ -80,20 +80,20 @@ impl Signed {
             return None;
         }
         let what = "a proxy before the gate routes by name, and a signed request has to keep the name of the local port";
-        port.warnings.once(what, WAYS_OUT);
+        port.warnings.once(what, WORKAROUNDS);
         let body = format!(
-            "<Error><Code>InvalidRequest</Code><Message>fencegate hold: {what}{WAYS_OUT}</Message></Error>"
+            "<Error><Code>InvalidRequest</Code><Message>fencegate hold: {what}{WORKAROUNDS}</Message></Error>"
         );
-        Some(own_answer("400 Bad Request", "application/xml", &body))
+        Some(own_response("400 Bad Request", "application/xml", &body))
     }
 }
 
-impl Kind {
+impl SignatureLocation {
     /// Explains an answer that the name of the local port may have caused.
-    pub(super) fn explain(self, answer: &Head, status: u16, port: &Port) {
-        let reason = answer.field("fencegate-reason");
+    pub(super) fn explain(self, response: &RawHttpHead, status: u16, port: &LocalPort) {
+        let reason = response.field("fencegate-reason");
         // A store of S3 explains its errors in XML.
-        let is_of_web_server = answer
+        let is_of_web_server = response
             .field("content-type")
             .is_some_and(|kind| kind.starts_with("text/html"));
         if reason == Some("unmatched-write")
@@ -102,8 +102,8 @@ impl Kind {
         {
             let what = "a signed request has failed. It has to keep the name of the local port, so no virtual host \
                         and no rule with `host` matches it";
-            port.warnings.once(what, WAYS_OUT);
-        } else if status == 403 && reason.is_none() && self == Kind::InQuery {
+            port.warnings.once(what, WORKAROUNDS);
+        } else if status == 403 && reason.is_none() && self == SignatureLocation::InQuery {
             port.warnings.once(
                 "the store has refused a presigned URL",
                 ". If it was signed for the gate's own name, leave that name in it, and use the local port as an HTTP \
@@ -114,7 +114,7 @@ impl Kind {
 }
 
 /// Whether the request's signature covers this field.
-pub(super) fn covers(head: &Head, field: &str) -> bool {
+pub(super) fn covers(head: &RawHttpHead, field: &str) -> bool {
     let authorization = head.field("authorization").unwrap_or_default();
     let in_field = authorization.split_once("SignedHeaders=").map(|(_, rest)| rest);
     let names = in_field.or_else(|| parameter(head.target(), "signedheaders"));
@@ -132,28 +132,28 @@ fn is_inherited(signature: &str) -> bool {
 }
 
 /// Whether the gate answers only under its own name.
-async fn routes_by_name(path: &str, port: &Port) -> bool {
+async fn routes_by_name(path: &str, port: &LocalPort) -> bool {
     let local = format!("127.0.0.1:{}", port.id.number);
     let first = status_for(&local, path, port).await;
     if first == Some(FROM_GATE) {
         return false;
     }
-    let by_name = status_for(&port.gate.places[0].host, path, port).await;
+    let by_name = status_for(&port.gate.hosts[0].display_name, path, port).await;
     // A gate that was down for a moment fails only the first question.
     by_name == Some(FROM_GATE) && status_for(&local, path, port).await != by_name
 }
 
 /// Sends a question, which needs no login. The gate answers it itself, and it changes nothing.
-async fn status_for(host: &str, path: &str, port: &Port) -> Option<u16> {
+async fn status_for(host: &str, path: &str, port: &LocalPort) -> Option<u16> {
     let request = Request::head(path)
         .header("Host", host)
         .header(QUESTION_FIELD, "GET");
     let request = request.body(Full::default()).ok()?;
-    let asking = async { ask(port.gate.places[0].connect().await?, request, 0).await };
-    let answer = timeout(ANSWER_MAX, asking).await.ok()?.ok()?;
-    match answer.headers().contains_key("fencegate-reason") {
+    let asking = async { send_request(port.gate.hosts[0].connect().await?, request, 0).await };
+    let response = timeout(RESPONSE_MAX, asking).await.ok()?.ok()?;
+    match response.headers().contains_key("fencegate-reason") {
         true => Some(FROM_GATE),
-        false => Some(answer.status().as_u16()),
+        false => Some(response.status().as_u16()),
     }
 }
 
@@ -165,9 +165,9 @@ fn parameter<'u>(url: &'u str, name: &str) -> Option<&'u str> {
     parameters.find(|(key, _)| is_it(key)).map(|(_, value)| value)
 }
 
-const WAYS_OUT: &str = ". Give --via an address that takes every name. Or keep the gate's name in the client, and use the \
+const WORKAROUNDS: &str = ". Give --via an address that takes every name. Or keep the gate's name in the client, and use the \
     local port as its HTTP proxy: --via http_proxy=URL";
 /// The gate's answer to a question.
 const FROM_GATE: u16 = 204;
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_MAX: Duration = Duration::from_secs(10);
 const KEPT_MAX: usize = 100_000;

@@ -4,24 +4,24 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::head::Head;
-use super::{HEAD_BYTES_MAX, Note, pass_body};
-use crate::hold::verdict::{Fingerprint, Part};
-use crate::hold::via::one_way::{Broken, OneWay};
-use crate::hold::via::session::Session;
-use crate::wire::http1::{BodyReader, Framing, Piece};
+use super::head::RawHttpHead;
+use super::{HEAD_BYTES_MAX, HttpRequestMeta, pass_body};
+use crate::hold::verdict::{WriteFingerprint, WritePart};
+use crate::hold::via::direction::{BrokenSide, RelayDirection};
+use crate::hold::via::session::RelaySession;
+use crate::wire::http1::{BodyFraming, BodyPiece, BodyReader};
 
-pub(super) struct Upload<'s> {
-    session: &'s Session<'s, Note>,
+pub(super) struct UploadTracker<'s> {
+    session: &'s RelaySession<'s, HttpRequestMeta>,
     body: BodyReader,
     /// How much of the data is still to come, if the head tells.
     left: Option<u64>,
-    chunks: Option<AwsChunks>,
+    chunks: Option<AwsChunkScanner>,
 }
 
 /// Finds the data in a body of S3 with `aws-chunked`. The lines between its chunks have other signatures in each try.
 #[derive(Default)]
-struct AwsChunks {
+struct AwsChunkScanner {
     /// What is left of the chunk's data.
     left: u64,
     /// The number at the start of the present line.
@@ -31,29 +31,29 @@ struct AwsChunks {
 
 /// Sends a request. `write` is what `effect::head_of_write` has said of it. False if the body is malformed or cut.
 pub(super) async fn send(
-    (head, framing): (&Head, Framing),
-    write: Option<Fingerprint>,
-    requests: &mut OneWay,
-    session: &Session<'_, Note>,
-) -> Result<bool, Broken> {
+    (head, framing): (&RawHttpHead, BodyFraming),
+    write: Option<WriteFingerprint>,
+    requests: &mut RelayDirection,
+    session: &RelaySession<'_, HttpRequestMeta>,
+) -> Result<bool, BrokenSide> {
     let Some(write) = write else {
         requests.send(&head.written()).await?;
         return pass_body(requests, framing).await;
     };
-    let mut upload = Upload::begin((head, framing), write, session);
+    let mut upload = UploadTracker::begin((head, framing), write, session);
     let sent = upload.send(head, requests).await;
-    if let Err(Broken::Receiver) = sent {
+    if let Err(BrokenSide::Receiver) = sent {
         // Many clients send all before they read the refusal. Its repetition can then be compared to the last byte.
         let _is_cut = timeout(REST_MAX, upload.skip_rest(requests)).await;
     }
     sent
 }
 
-impl<'s> Upload<'s> {
+impl<'s> UploadTracker<'s> {
     pub(super) fn begin(
-        (head, framing): (&Head, Framing),
-        write: Fingerprint,
-        session: &'s Session<'s, Note>,
+        (head, framing): (&RawHttpHead, BodyFraming),
+        write: WriteFingerprint,
+        session: &'s RelaySession<'s, HttpRequestMeta>,
     ) -> Self {
         let body = BodyReader::new(framing, HEAD_BYTES_MAX);
         let has_chunks = head
@@ -62,13 +62,13 @@ impl<'s> Upload<'s> {
         let decoded_len = head
             .field("x-amz-decoded-content-length")
             .and_then(|len| len.parse().ok());
-        let mut upload = Upload {
+        let mut upload = UploadTracker {
             session,
             left: if has_chunks { decoded_len } else { body.remaining() },
             body,
-            chunks: has_chunks.then(AwsChunks::default),
+            chunks: has_chunks.then(AwsChunkScanner::default),
         };
-        session.report_part(Part::Head(write));
+        session.report_part(WritePart::Head(write));
         upload.report(b"");
         upload
     }
@@ -78,20 +78,20 @@ impl<'s> Upload<'s> {
         let mut at = 0;
         while !self.body.is_done() {
             match self.body.next(&bytes[at..]) {
-                Ok(Piece::Data { skip, len }) => {
+                Ok(BodyPiece::Data { skip, len }) => {
                     self.decode(&bytes[at + skip..][..len]);
                     at += skip + len;
                 }
-                Ok(Piece::NeedMore { skip }) => return (at + skip, true),
-                Ok(Piece::End { consumed, .. }) => at += consumed,
+                Ok(BodyPiece::NeedMore { skip }) => return (at + skip, true),
+                Ok(BodyPiece::End { consumed, .. }) => at += consumed,
                 Err(_) => return (at, false),
             }
         }
-        self.session.report_part(Part::End);
+        self.session.report_part(WritePart::End);
         (at, true)
     }
 
-    async fn send(&mut self, head: &Head, requests: &mut OneWay) -> Result<bool, Broken> {
+    async fn send(&mut self, head: &RawHttpHead, requests: &mut RelayDirection) -> Result<bool, BrokenSide> {
         requests.send(&head.written()).await?;
         loop {
             let (len, is_well_formed) = self.read(&requests.received);
@@ -102,7 +102,7 @@ impl<'s> Upload<'s> {
         }
     }
 
-    async fn skip_rest(&mut self, requests: &mut OneWay) {
+    async fn skip_rest(&mut self, requests: &mut RelayDirection) {
         while let (len, true) = self.read(&requests.received) {
             requests.received.drain(..len);
             if self.body.is_done() || !matches!(requests.receive().await, Ok(true)) {
@@ -123,15 +123,15 @@ impl<'s> Upload<'s> {
 
     /// A store may answer as soon as it has all data, although a trailer follows.
     fn report(&mut self, data: &[u8]) {
-        self.session.report_part(Part::Data(data));
+        self.session.report_part(WritePart::Data(data));
         self.left = self.left.map(|left| left.saturating_sub(data.len() as u64));
         if self.left == Some(0) {
-            self.session.report_part(Part::End);
+            self.session.report_part(WritePart::End);
         }
     }
 }
 
-impl AwsChunks {
+impl AwsChunkScanner {
     /// Takes bytes up to the end of the next data. The empty line behind a chunk and the trailers have the size 0.
     fn take_data<'p>(&mut self, payload: &mut &'p [u8]) -> &'p [u8] {
         while self.left == 0

@@ -1,29 +1,29 @@
 //! Reports the commands of a session after its login.
 
 use super::LOGIN;
-use crate::hold::verdict::{Digest, Effect, Event, Request};
-use crate::hold::via::session::Session;
-use crate::hold::via::sql::{Prepared, Statement, VALUES_BYTES_MAX, WriteParts};
-use crate::wire::intent::{Dialect, Sql};
+use crate::hold::verdict::{ConnectionEvent, JobRequest, RequestEffect, StreamHasher};
+use crate::hold::via::session::RelaySession;
+use crate::hold::via::sql::{PreparedStatementMap, SqlWriteReporter, StatementInfo, VALUES_BYTES_MAX};
+use crate::wire::intent::{SqlDialect, SqlText};
 use crate::wire::mysql::{
-    Awaited, COM_CHANGE_USER, COM_INIT_DB, COM_QUERY, COM_QUIT, COM_RESET_CONNECTION, COM_STMT_BULK_EXECUTE,
+    COM_CHANGE_USER, COM_INIT_DB, COM_QUERY, COM_QUIT, COM_RESET_CONNECTION, COM_STMT_BULK_EXECUTE,
     COM_STMT_EXECUTE, COM_STMT_PREPARE, COM_STMT_RESET, COM_STMT_SEND_LONG_DATA, LoginPacket, MysqlCommands,
-    MysqlStatements, PAYLOAD_MAX,
+    MysqlStatements, PAYLOAD_MAX, ResponseShape,
 };
-use crate::wire::sql::Names;
+use crate::wire::sql::ReservedNames;
 
 /// Knows the form of a session's commands, which depends on its login.
 #[derive(Default)]
-pub(super) struct Commands {
+pub(super) struct MysqlCommandTracker {
     queries: MysqlStatements,
     executions: MysqlCommands,
-    parts: WriteParts,
-    rest: Rest,
+    parts: SqlWriteReporter,
+    rest: MysqlPayloadRest,
 }
 
 /// What the bytes behind the start of the latest command are.
 #[derive(Default)]
-enum Rest {
+enum MysqlPayloadRest {
     Statement,
     /// The text of the statement that it prepares.
     Text,
@@ -35,36 +35,36 @@ enum Rest {
 }
 
 /// What the reader of an answer has to know about its command.
-pub(super) struct Note {
-    pub(super) kind: Kind,
-    pub(super) awaited: Awaited,
+pub(super) struct MysqlCommandMeta {
+    pub(super) kind: MysqlCommandKind,
+    pub(super) awaited: ResponseShape,
     /// The answer gives this statement a number.
-    pub(super) prepares: Option<Statement>,
+    pub(super) prepares: Option<StatementInfo>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum MysqlCommandKind {
     Rollback,
     Login,
     Other,
 }
 
-impl Note {
-    pub(super) fn new(kind: Kind, command: &[u8]) -> Note {
-        Note {
+impl MysqlCommandMeta {
+    pub(super) fn new(kind: MysqlCommandKind, command: &[u8]) -> MysqlCommandMeta {
+        MysqlCommandMeta {
             kind,
-            awaited: Awaited::after(command),
+            awaited: ResponseShape::after(command),
             prepares: None,
         }
     }
 }
 
-impl Commands {
-    pub(super) fn new(login: &LoginPacket) -> Commands {
-        Commands {
+impl MysqlCommandTracker {
+    pub(super) fn new(login: &LoginPacket) -> MysqlCommandTracker {
+        MysqlCommandTracker {
             queries: MysqlStatements::new(login),
             executions: MysqlCommands::new(login),
-            ..Commands::default()
+            ..MysqlCommandTracker::default()
         }
     }
 
@@ -73,70 +73,75 @@ impl Commands {
         &mut self,
         command: &[u8],
         is_whole: bool,
-        prepared: &mut Prepared,
-        session: &Session<'_, Note>,
+        prepared: &mut PreparedStatementMap,
+        session: &RelaySession<'_, MysqlCommandMeta>,
     ) {
         let is_strict = session.port.is_strict;
-        let mut note = Note::new(Kind::Other, command);
-        let other = |effect| Request::new("a command".into(), false).with(effect, None);
+        let mut meta = MysqlCommandMeta::new(MysqlCommandKind::Other, command);
+        let other = |effect| JobRequest::new("a command".into(), false).with(effect, None);
         let mut write = None;
         self.parts.begin(None, session);
-        self.rest = Rest::Statement;
+        self.rest = MysqlPayloadRest::Statement;
         let request = match command.first().copied() {
-            Some(COM_QUIT) => return session.report(Event::Goodbye),
+            Some(COM_QUIT) => return session.report(ConnectionEvent::Goodbye),
             None => return,
             Some(COM_STMT_SEND_LONG_DATA) => {
                 let (number, value) = split_number(command);
-                self.rest = Rest::LongData(number.to_vec());
+                self.rest = MysqlPayloadRest::LongData(number.to_vec());
                 return self.report_rest(value, prepared, session);
             }
-            _ if note.awaited.is_nothing() => return,
+            _ if meta.awaited.is_nothing() => return,
             Some(COM_QUERY) => {
-                let statement = Statement::read(self.sql(command, is_whole), is_strict);
+                let statement = StatementInfo::read(self.sql(command, is_whole), is_strict);
                 if statement.begins_with("ROLLBACK") {
-                    note.kind = Kind::Rollback;
+                    meta.kind = MysqlCommandKind::Rollback;
                 }
                 write = statement.write();
                 statement.run()
             }
             Some(COM_STMT_PREPARE) => {
-                self.rest = Rest::Text;
-                return prepare(self.sql(command, is_whole), note, prepared, session);
+                self.rest = MysqlPayloadRest::Text;
+                return prepare(self.sql(command, is_whole), meta, prepared, session);
             }
             Some(COM_STMT_EXECUTE | COM_STMT_BULK_EXECUTE) => {
-                return self.execute(command, note, prepared, session);
+                return self.execute(command, meta, prepared, session);
             }
             Some(COM_STMT_RESET) => {
                 drop_long_data(split_number(command).0, prepared);
-                other(Effect::Read)
+                other(RequestEffect::Read)
             }
             Some(COM_CHANGE_USER) => {
-                note.kind = Kind::Login;
-                Request::prelude(LOGIN)
+                meta.kind = MysqlCommandKind::Login;
+                JobRequest::setup_request(LOGIN)
             }
             Some(COM_RESET_CONNECTION) => {
-                note.kind = Kind::Rollback;
-                other(Effect::None)
+                meta.kind = MysqlCommandKind::Rollback;
+                other(RequestEffect::None)
             }
-            Some(COM_INIT_DB) => other(Effect::Prelude),
-            Some(_) => other(Effect::Read),
+            Some(COM_INIT_DB) => other(RequestEffect::SetupRequest),
+            Some(_) => other(RequestEffect::Read),
         };
-        session.expect(request, note);
+        session.begin_request(request, meta);
         self.parts.begin(write, session);
     }
 
     /// Takes a piece of a payload that is not the start of a command.
-    pub(super) fn report_rest(&mut self, piece: &[u8], prepared: &mut Prepared, session: &Session<'_, Note>) {
+    pub(super) fn report_rest(
+        &mut self,
+        piece: &[u8],
+        prepared: &mut PreparedStatementMap,
+        session: &RelaySession<'_, MysqlCommandMeta>,
+    ) {
         match &self.rest {
             _ if piece.is_empty() || !session.port.is_strict => {}
-            Rest::Statement | Rest::File => self.parts.add(piece, session),
-            Rest::Text => {
+            MysqlPayloadRest::Statement | MysqlPayloadRest::File => self.parts.add(piece, session),
+            MysqlPayloadRest::Text => {
                 if let Some(statement) = prepared.get_mut(&LAST_PREPARED) {
                     statement.text.add(piece);
-                    session.last_note(|note| note.prepares = Some(statement.clone()));
+                    session.with_newest_meta(|meta| meta.prepares = Some(statement.clone()));
                 }
             }
-            Rest::LongData(number) => {
+            MysqlPayloadRest::LongData(number) => {
                 if let Some(statement) = prepared.get_mut(number) {
                     statement.long_data.add(piece);
                 }
@@ -145,27 +150,33 @@ impl Commands {
     }
 
     /// A payload of this length has ended.
-    pub(super) fn end_packet(&mut self, len: usize, session: &Session<'_, Note>) {
+    pub(super) fn end_packet(&mut self, len: usize, session: &RelaySession<'_, MysqlCommandMeta>) {
         if len == PAYLOAD_MAX {
             return;
         }
         match std::mem::take(&mut self.rest) {
-            Rest::Statement => self.parts.end_statement(session),
-            Rest::File if len == 0 => self.parts.end_file(session),
-            Rest::File | Rest::Text | Rest::LongData(_) => {}
+            MysqlPayloadRest::Statement => self.parts.end_statement(session),
+            MysqlPayloadRest::File if len == 0 => self.parts.end_file(session),
+            MysqlPayloadRest::File | MysqlPayloadRest::Text | MysqlPayloadRest::LongData(_) => {}
         }
     }
 
-    fn sql<'c>(&self, command: &'c [u8], is_whole: bool) -> Sql<'c> {
-        let text = self.queries.text(command, &Names::default());
-        Sql {
-            dialect: Dialect::Mysql,
+    fn sql<'c>(&self, command: &'c [u8], is_whole: bool) -> SqlText<'c> {
+        let text = self.queries.text(command, &ReservedNames::default());
+        SqlText {
+            dialect: SqlDialect::Mysql,
             text: text.unwrap_or_default(),
             is_whole: is_whole && text.is_ok(),
         }
     }
 
-    fn execute(&mut self, command: &[u8], note: Note, prepared: &mut Prepared, session: &Session<'_, Note>) {
+    fn execute(
+        &mut self,
+        command: &[u8],
+        meta: MysqlCommandMeta,
+        prepared: &mut PreparedStatementMap,
+        session: &RelaySession<'_, MysqlCommandMeta>,
+    ) {
         let is_single = command[0] == COM_STMT_EXECUTE;
         let (number, rest) = split_number(command);
         let statement = prepared.get(number).filter(|_| is_single);
@@ -177,11 +188,11 @@ impl Commands {
             .copied()
             .take(VALUES_BYTES_MAX)
             .collect();
-        let request = Request {
+        let request = JobRequest {
             is_write: is_single,
             ..prepared.run(number, &start)
         };
-        session.expect(request, note);
+        session.begin_request(request, meta);
         self.parts.begin(prepared.write(number, session), session);
         for piece in values {
             self.parts.add(piece, session);
@@ -190,13 +201,18 @@ impl Commands {
     }
 }
 
-fn prepare(sql: Sql<'_>, mut note: Note, prepared: &mut Prepared, session: &Session<'_, Note>) {
+fn prepare(
+    sql: SqlText<'_>,
+    mut meta: MysqlCommandMeta,
+    prepared: &mut PreparedStatementMap,
+    session: &RelaySession<'_, MysqlCommandMeta>,
+) {
     let is_strict = session.port.is_strict;
-    let statement = note.prepares.insert(Statement::read(sql, is_strict));
+    let statement = meta.prepares.insert(StatementInfo::read(sql, is_strict));
     statement.parameters = if is_strict { sql.parameters() } else { 0 };
     prepared.keep(&LAST_PREPARED, statement.clone());
     let (request, write) = (statement.prepare(), statement.write());
-    session.expect(request, note);
+    session.begin_request(request, meta);
     if let Some(write) = write {
         write.report_prepared(session);
     }
@@ -209,9 +225,9 @@ fn split_number(command: &[u8]) -> (&[u8], &[u8]) {
         .unwrap_or_default()
 }
 
-fn drop_long_data(number: &[u8], prepared: &mut Prepared) {
+fn drop_long_data(number: &[u8], prepared: &mut PreparedStatementMap) {
     if let Some(statement) = prepared.get_mut(number) {
-        statement.long_data = Digest::default();
+        statement.long_data = StreamHasher::default();
     }
 }
 

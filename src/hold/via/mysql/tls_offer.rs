@@ -4,9 +4,9 @@
 //! them go on without TLS if there is none, but would refuse our certificate, because their settings name an authority.
 
 use crate::endpoint::variable;
-use crate::hold::via::driver::Driver;
-use crate::hold::via::opening::Link;
-use crate::hold::via::{Port, peer};
+use crate::hold::via::driver::TlsOnlyDriver;
+use crate::hold::via::opening::RelaySocket;
+use crate::hold::via::{LocalPort, peer};
 use crate::locks::password::{at_home, in_my_cnf};
 use crate::wire::mysql::LoginPacket;
 
@@ -16,7 +16,7 @@ pub(super) enum TlsOffer {
     /// A caught client would believe that its TLS reaches the store.
     NotWhenCaught,
     /// The client would check a remote server's certificate. Here nobody would.
-    NotOnUnsafeWay,
+    NotOnUnsafePath,
     NotForThisDriver,
     /// The client would refuse our certificate. If its check is turned off, it works without TLS.
     NotWithOwnAuthority,
@@ -24,13 +24,17 @@ pub(super) enum TlsOffer {
 
 impl TlsOffer {
     /// `has_tls` says whether the connection to the gate is going to have TLS.
-    pub(super) async fn choose((client, gate): (&Link, &Link), port: &Port, has_tls: bool) -> TlsOffer {
-        let is_way_safe = gate.stream.is_local() || has_tls && port.gate.checks_certificate();
+    pub(super) async fn choose(
+        (client, gate): (&RelaySocket, &RelaySocket),
+        port: &LocalPort,
+        has_tls: bool,
+    ) -> TlsOffer {
+        let is_path_safe = gate.stream.is_local() || has_tls && port.gate.checks_certificate();
         if port.is_caught() {
             TlsOffer::NotWhenCaught
-        } else if !is_way_safe {
-            TlsOffer::NotOnUnsafeWay
-        } else if !Driver::MariadbProgram
+        } else if !is_path_safe {
+            TlsOffer::NotOnUnsafePath
+        } else if !TlsOnlyDriver::MariadbProgram
             .is_in(peer::process_of(client, port).await)
             .await
         {
@@ -49,7 +53,7 @@ impl TlsOffer {
                 "no client can check the local port's certificate; use -h 127.0.0.1 and name the authority only in \
                  the URL of --via, or give the client --skip-ssl as its last option"
             }
-            TlsOffer::NotOnUnsafeWay => {
+            TlsOffer::NotOnUnsafePath => {
                 "the local port has no TLS, because the way to the gate has none that is checked; turn TLS off in the \
                  client (for MariaDB: --skip-ssl), or give the listener `tls` and the URL ssl-mode=VERIFY_IDENTITY"
             }
@@ -68,7 +72,7 @@ pub(super) fn checks_after_login(login: &LoginPacket) -> bool {
 }
 
 /// Looks at the client's arguments, and at `~/.my.cnf` unless they leave that file out.
-fn names_authority(client: &Link, port: &Port) -> bool {
+fn names_authority(client: &RelaySocket, port: &LocalPort) -> bool {
     let peer = client.stream.peer_address();
     let line = peer.and_then(|peer| peer::command_line(peer, port.id.number));
     let line = String::from_utf8_lossy(&line.unwrap_or_default()).replace('_', "-");

@@ -1,26 +1,28 @@
 //! Reports a client's messages as requests. A request is a query, or the messages up to a Sync.
 
-use super::Own;
-use crate::hold::verdict::{Effect, Event, Fingerprint, Request};
-use crate::hold::via::session::Session;
-use crate::hold::via::sql::{Prepared, SqlWrite, Statement, VALUES_BYTES_MAX, WriteParts};
-use crate::wire::intent::Sql;
-use crate::wire::postgres::{BoundValues, Command};
+use super::OwnQueryResult;
+use crate::hold::verdict::{ConnectionEvent, JobRequest, RequestEffect, WriteFingerprint};
+use crate::hold::via::session::RelaySession;
+use crate::hold::via::sql::{
+    PreparedStatementMap, SqlWrite, SqlWriteReporter, StatementInfo, VALUES_BYTES_MAX,
+};
+use crate::wire::intent::SqlText;
+use crate::wire::postgres::{BoundValues, FrontendMessage};
 
 #[derive(Default)]
-pub(super) struct Batches {
+pub(super) struct PostgresRequestTracker {
     /// The last request has no Sync yet.
     is_open: bool,
     /// So far, that request only begins a transaction.
     is_begin: bool,
-    prepared: Prepared,
-    parts: WriteParts,
-    rest: Rest,
+    prepared: PreparedStatementMap,
+    parts: SqlWriteReporter,
+    rest: PostgresMessageRest,
 }
 
 /// What the bytes behind the start of the present message are.
 #[derive(Default)]
-enum Rest {
+enum PostgresMessageRest {
     #[default]
     Ignored,
     Statement,
@@ -30,92 +32,112 @@ enum Rest {
     File,
 }
 
-impl Batches {
-    /// Takes the start of a message. [`Batches::report_rest`] must follow, also if that start is all.
-    pub(super) fn report(&mut self, start: &[u8], session: &Session<'_, Own>) {
+impl PostgresRequestTracker {
+    /// Takes the start of a message. [`PostgresRequestTracker::report_rest`] must follow, also if that start is all.
+    pub(super) fn report(&mut self, start: &[u8], session: &RelaySession<'_, OwnQueryResult>) {
         let is_strict = session.port.is_strict;
-        match Command::read(start) {
-            Command::Query(text) => {
-                let statement = Statement::read(Sql::of_postgres(text), is_strict);
+        match FrontendMessage::read(start) {
+            FrontendMessage::Query(text) => {
+                let statement = StatementInfo::read(SqlText::of_postgres(text), is_strict);
                 self.run(statement.run(), statement.write(), session);
             }
-            Command::Parse { name, text } => self.parse(name, Sql::of_postgres(text), session),
-            Command::Bind {
+            FrontendMessage::Parse { name, text } => self.parse(name, SqlText::of_postgres(text), session),
+            FrontendMessage::Bind {
                 name,
                 values,
                 mut body,
             } => {
                 self.add(self.prepared.run(name, &start_of(&values)), session);
                 self.parts.begin(self.prepared.write(name, session), session);
-                self.rest = BoundValues::begin(&mut body).map_or(Rest::Statement, Rest::Values);
+                self.rest = BoundValues::begin(&mut body)
+                    .map_or(PostgresMessageRest::Statement, PostgresMessageRest::Values);
                 self.report_rest(body, false, session);
             }
-            Command::FunctionCall => {
-                let effect = Effect::Write(Fingerprint::of_start(start));
-                let call = Request::new("a function call".into(), true).with(effect, None);
-                self.run(call, Some(SqlWrite::of_call(Fingerprint::of(start))), session);
+            FrontendMessage::FunctionCall => {
+                let effect = RequestEffect::Write(WriteFingerprint::of_start(start));
+                let call = JobRequest::new("a function call".into(), true).with(effect, None);
+                self.run(
+                    call,
+                    Some(SqlWrite::of_call(WriteFingerprint::of(start))),
+                    session,
+                );
             }
-            Command::CopyData(data) => {
-                self.rest = Rest::File;
+            FrontendMessage::CopyData(data) => {
+                self.rest = PostgresMessageRest::File;
                 self.parts.add(data, session);
             }
-            Command::CopyDone => self.parts.end_file(session),
-            Command::Sync => self.is_open = false,
-            Command::Terminate => session.report(Event::Goodbye),
-            Command::Other => {}
+            FrontendMessage::CopyDone => self.parts.end_file(session),
+            FrontendMessage::Sync => self.is_open = false,
+            FrontendMessage::Terminate => session.report(ConnectionEvent::Goodbye),
+            FrontendMessage::Other => {}
         }
     }
 
     /// Takes a further piece of the message.
-    pub(super) fn report_rest(&mut self, piece: &[u8], is_last: bool, session: &Session<'_, Own>) {
+    pub(super) fn report_rest(
+        &mut self,
+        piece: &[u8],
+        is_last: bool,
+        session: &RelaySession<'_, OwnQueryResult>,
+    ) {
         match &mut self.rest {
             _ if piece.is_empty() || !session.port.is_strict => {}
-            Rest::Ignored => {}
-            Rest::Statement | Rest::File => self.parts.add(piece, session),
-            Rest::Values(values) => self.parts.add(values.within(piece), session),
-            Rest::Text(name) => {
+            PostgresMessageRest::Ignored => {}
+            PostgresMessageRest::Statement | PostgresMessageRest::File => self.parts.add(piece, session),
+            PostgresMessageRest::Values(values) => self.parts.add(values.within(piece), session),
+            PostgresMessageRest::Text(name) => {
                 if let Some(statement) = self.prepared.get_mut(name) {
                     statement.text.add(piece);
                 }
             }
         }
-        if is_last && matches!(std::mem::take(&mut self.rest), Rest::Statement | Rest::Values(_)) {
+        if is_last
+            && matches!(
+                std::mem::take(&mut self.rest),
+                PostgresMessageRest::Statement | PostgresMessageRest::Values(_)
+            )
+        {
             self.parts.end_statement(session);
         }
     }
 
     /// For a message that needs no Sync.
-    fn run(&mut self, request: Request, write: Option<SqlWrite>, session: &Session<'_, Own>) {
+    fn run(
+        &mut self,
+        request: JobRequest,
+        write: Option<SqlWrite>,
+        session: &RelaySession<'_, OwnQueryResult>,
+    ) {
         self.add(request, session);
         self.is_open = false;
         self.parts.begin(write, session);
-        self.rest = Rest::Statement;
+        self.rest = PostgresMessageRest::Statement;
     }
 
-    fn parse(&mut self, name: &[u8], sql: Sql<'_>, session: &Session<'_, Own>) {
-        let statement = Statement::read(sql, session.port.is_strict);
+    fn parse(&mut self, name: &[u8], sql: SqlText<'_>, session: &RelaySession<'_, OwnQueryResult>) {
+        let statement = StatementInfo::read(sql, session.port.is_strict);
         self.add(statement.prepare(), session);
         if let Some(write) = statement.write() {
             write.report_prepared(session);
         }
         self.prepared.keep(name, statement);
         if !sql.is_whole {
-            self.rest = Rest::Text(name.to_vec());
+            self.rest = PostgresMessageRest::Text(name.to_vec());
         }
     }
 
     /// Drivers send the start of a transaction together with its first statement, which is the better name.
-    fn add(&mut self, part: Request, session: &Session<'_, Own>) {
+    fn add(&mut self, part: JobRequest, session: &RelaySession<'_, OwnQueryResult>) {
         let names_it = !self.is_open || self.is_begin;
         self.is_begin = names_it && part.what == "BEGIN";
         if std::mem::replace(&mut self.is_open, true) {
             let what = names_it.then_some(part.what);
-            session.report(Event::Extended {
+            session.report(ConnectionEvent::Extended {
                 what,
                 effect: part.effect,
             });
         } else {
-            session.expect(part, None);
+            session.begin_request(part, None);
         }
     }
 }

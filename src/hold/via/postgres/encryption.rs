@@ -10,25 +10,25 @@ use std::io;
 use std::net::IpAddr;
 
 use super::direct;
-use crate::endpoint::Place;
-use crate::endpoint::tls::Mode;
-use crate::hold::verdict::Request;
-use crate::hold::via::driver::Driver;
-use crate::hold::via::fallback::{TlsTry, note_plain};
-use crate::hold::via::opening::{Link, NotOpened, client_left};
-use crate::hold::via::session::Session;
-use crate::hold::via::{Port, local_tls};
+use crate::endpoint::EndpointHost;
+use crate::endpoint::tls::DatabaseTlsMode;
+use crate::hold::verdict::JobRequest;
+use crate::hold::via::driver::TlsOnlyDriver;
+use crate::hold::via::fallback::{TlsAttempt, record_plaintext_client};
+use crate::hold::via::opening::{RelayOpenError, RelaySocket, client_left};
+use crate::hold::via::session::RelaySession;
+use crate::hold::via::{LocalPort, local_tls};
 use crate::wire::postgres::{FirstPacket, HEADER, header, message};
 
 /// A client that is about to send its first packet.
-pub(super) struct Negotiated<'p> {
-    pub(super) client: Link,
+pub(super) struct NegotiatedClient<'p> {
+    pub(super) client: RelaySocket,
     /// Only if it has got TLS.
-    pub(super) tls: Option<TlsTry<'p>>,
+    pub(super) tls: Option<TlsAttempt<'p>>,
 }
 
 /// `None` if the client has left.
-pub(super) async fn negotiate(mut client: Link, port: &Port) -> Option<Negotiated<'_>> {
+pub(super) async fn negotiate(mut client: RelaySocket, port: &LocalPort) -> Option<NegotiatedClient<'_>> {
     if client.stream.begins_with_tls().await {
         return accept_direct(client, port).await;
     }
@@ -38,15 +38,15 @@ pub(super) async fn negotiate(mut client: Link, port: &Port) -> Option<Negotiate
             client.send(b"N").await.ok()?;
             continue;
         }
-        let tls = TlsTry::begin(&client, port).await;
+        let tls = TlsAttempt::begin(&client, port).await;
         // A caught client believes that its TLS reaches the store.
-        let gets_tls = direct::is_in_environment() && may_end_tls(port)
-            || !port.is_caught() && Driver::LibPq.is_in(tls.process()).await;
+        let gets_tls = direct::is_in_environment() && may_terminate_tls(port)
+            || !port.is_caught() && TlsOnlyDriver::LibPq.is_in(tls.process()).await;
         let failure = if gets_tls {
             client.send(b"S").await.ok()?;
             if local_tls::accept(&mut client).await.is_ok() {
                 let tls = Some(tls);
-                return Some(Negotiated { client, tls });
+                return Some(NegotiatedClient { client, tls });
             }
             CHECKS_CERTIFICATE
         } else {
@@ -56,51 +56,51 @@ pub(super) async fn negotiate(mut client: Link, port: &Port) -> Option<Negotiate
             }
             "a client has asked for TLS, and has left"
         };
-        end_try(client, tls, port, failure).await;
+        end_tls_attempt(client, tls, port, failure).await;
         return None;
     }
     if !has_asked {
-        note_plain(&client, port).await;
+        record_plaintext_client(&client, port).await;
     }
-    Some(Negotiated { client, tls: None })
+    Some(NegotiatedClient { client, tls: None })
 }
 
-async fn accept_direct(mut client: Link, port: &Port) -> Option<Negotiated<'_>> {
-    let tls = TlsTry::begin(&client, port).await;
-    let failure = if !may_end_tls(port) {
+async fn accept_direct(mut client: RelaySocket, port: &LocalPort) -> Option<NegotiatedClient<'_>> {
+    let tls = TlsAttempt::begin(&client, port).await;
+    let failure = if !may_terminate_tls(port) {
         "a caught client begins with TLS, and the gate's URL doesn't demand TLS"
     } else if local_tls::accept(&mut client).await.is_ok() {
         let tls = Some(tls);
-        return Some(Negotiated { client, tls });
+        return Some(NegotiatedClient { client, tls });
     } else {
         CHECKS_CERTIFICATE
     };
-    end_try(client, tls, port, failure).await;
+    end_tls_attempt(client, tls, port, failure).await;
     None
 }
 
 /// A caught client doesn't know of the local port. So its bytes must not leave this host without TLS.
-fn may_end_tls(port: &Port) -> bool {
-    !port.is_caught() || port.gate.places.iter().all(is_private)
+fn may_terminate_tls(port: &LocalPort) -> bool {
+    !port.is_caught() || port.gate.hosts.iter().all(is_private)
 }
 
 /// Whether the way to this gate has TLS, or stays on this host.
-fn is_private(place: &Place) -> bool {
+fn is_private(place: &EndpointHost) -> bool {
     let (host, _) = place.host_and_port();
     let is_loopback = host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    place.tls_mode == Mode::Require || is_loopback || matches!(&*host, "" | "localhost")
+    place.tls_mode == DatabaseTlsMode::Require || is_loopback || matches!(&*host, "" | "localhost")
 }
 
-async fn end_try(client: Link, tls: TlsTry<'_>, port: &Port, failure: &str) {
+async fn end_tls_attempt(client: RelaySocket, tls: TlsAttempt<'_>, port: &LocalPort, failure: &str) {
     let peer = tls.peer();
     drop(client);
-    let session = Session::open(port, peer);
-    session.expect(Request::prelude("the login"), ());
+    let session = RelaySession::open(port, peer);
+    session.begin_request(JobRequest::setup_request("the login"), ());
     tls.end(failure, &session).await;
 }
 
 /// Any other packet stays in the inbox.
-async fn take_request(client: &mut Link) -> Option<FirstPacket> {
+async fn take_request(client: &mut RelaySocket) -> Option<FirstPacket> {
     // The length is compared first, because a shorter packet would never give 8 bytes.
     if client.peek(4).await.ok()? != 8_u32.to_be_bytes() {
         return None;
@@ -111,7 +111,10 @@ async fn take_request(client: &mut Link) -> Option<FirstPacket> {
 
 /// Forwards the gate's messages up to its first request for a password. A client without TLS would give up if
 /// that request offered channel binding. Returns whether it is a request for SASL.
-pub(super) async fn hide_channel_binding(client: &mut Link, gate: &mut Link) -> Result<bool, NotOpened> {
+pub(super) async fn hide_channel_binding(
+    client: &mut RelaySocket,
+    gate: &mut RelaySocket,
+) -> Result<bool, RelayOpenError> {
     // A message about the protocol's version or a notice may come first.
     while let Ok(Some((kind @ (b'v' | b'N' | b'R'), len))) = header(gate.peek(HEADER).await?) {
         let mut bytes = gate.take(len).await?;
@@ -132,7 +135,7 @@ pub(super) async fn hide_channel_binding(client: &mut Link, gate: &mut Link) -> 
 
 /// A program with lib/pq may connect with another driver, which then says that it could bind its login to the TLS.
 /// Forwards such a first message of SASL, and returns the error that it gets. All other messages stay in their inboxes.
-pub(super) async fn refusal_of_binding(client: &mut Link, gate: &mut Link) -> Option<Vec<u8>> {
+pub(super) async fn refusal_of_binding(client: &mut RelaySocket, gate: &mut RelaySocket) -> Option<Vec<u8>> {
     let first = peek_message(client, b'p').await.ok()??;
     let (_mechanism, rest) = first[HEADER..].split_at(memchr::memchr(0, &first[HEADER..])?);
     // The flag comes after the zero and a length.
@@ -147,9 +150,9 @@ pub(super) async fn refusal_of_binding(client: &mut Link, gate: &mut Link) -> Op
 }
 
 /// `None` if the next message is of another kind.
-async fn peek_message(link: &mut Link, kind: u8) -> io::Result<Option<&[u8]>> {
-    match header(link.peek(HEADER).await?) {
-        Ok(Some((found, len))) if found == kind => link.peek(len).await.map(Some),
+async fn peek_message(socket: &mut RelaySocket, kind: u8) -> io::Result<Option<&[u8]>> {
+    match header(socket.peek(HEADER).await?) {
+        Ok(Some((found, len))) if found == kind => socket.peek(len).await.map(Some),
         _ => Ok(None),
     }
 }

@@ -6,32 +6,33 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::hold::via::Port;
+use crate::hold::via::LocalPort;
 use crate::hold::via::opening;
 use crate::wire::resp::addresses::{
-    Awaited, Endpoint, Extractor, GATE_PROBE, Listing, Piece, Route, Withheld, is_from_gate, rewrite,
+    AddressExtractor, AddressListing, AwaitedReply, ClientEndpoint, GATE_PROBE, NodeRoute, ReplyPiece,
+    RewriteError, is_from_gate, rewrite,
 };
-use crate::wire::resp::{ProtocolError, Replies, write_error};
+use crate::wire::resp::{ReplyParser, RespError, write_error};
 
 /// Follows all replies of one connection.
 #[derive(Default)]
-pub(super) struct Addresses {
-    parser: Replies,
-    extractor: Extractor,
+pub(super) struct ClusterAddressRewriter {
+    parser: ReplyParser,
+    extractor: AddressExtractor,
 }
 
-impl Addresses {
+impl ClusterAddressRewriter {
     /// Takes a reply or a part of one, and appends it to `out`. Without `out`, the client doesn't want it.
     pub(super) fn pass(
         &mut self,
         bytes: &[u8],
-        awaited: Awaited,
-        port: &Port,
+        awaited: AwaitedReply,
+        port: &LocalPort,
         mut out: Option<&mut Vec<u8>>,
-    ) -> Result<(), ProtocolError> {
-        let give = |piece: Piece<'_>| match (&mut out, piece) {
-            (Some(out), Piece::Plain(bytes)) => out.extend_from_slice(bytes),
-            (Some(out), Piece::Listing(listing, value)) => translate(listing, &value, port, out),
+    ) -> Result<(), RespError> {
+        let give = |piece: ReplyPiece<'_>| match (&mut out, piece) {
+            (Some(out), ReplyPiece::Plain(bytes)) => out.extend_from_slice(bytes),
+            (Some(out), ReplyPiece::Listing(listing, value)) => translate(listing, &value, port, out),
             (None, _) => {}
         };
         self.extractor
@@ -40,7 +41,7 @@ impl Addresses {
     }
 }
 
-fn translate(listing: Listing, value: &[u8], port: &Port, out: &mut Vec<u8>) {
+fn translate(listing: AddressListing, value: &[u8], port: &LocalPort, out: &mut Vec<u8>) {
     if port.is_caught() {
         return out.extend_from_slice(value);
     }
@@ -48,7 +49,7 @@ fn translate(listing: Listing, value: &[u8], port: &Port, out: &mut Vec<u8>) {
     let rewritten = rewrite(listing, value, &mut |node| match port
         .for_listener(node.hosts.first().map(String::as_str), node.ports[0])
     {
-        Ok(port) => Route::To(Endpoint {
+        Ok(port) => NodeRoute::To(ClientEndpoint {
             host: "127.0.0.1".into(),
             port,
             has_tls: false,
@@ -56,13 +57,13 @@ fn translate(listing: Listing, value: &[u8], port: &Port, out: &mut Vec<u8>) {
         Err(why) => {
             failure = format!(" for the listener {node}: {why}");
             port.warnings.once(NO_PORT, &failure);
-            Route::Nowhere
+            NodeRoute::Nowhere
         }
     });
     match rewritten {
         Ok(value) => out.extend(value),
-        Err(Withheld::NoRoute(_)) => write_error(out, &format!("ERR fencegate hold: {NO_PORT}{failure}")),
-        Err(Withheld::Unreadable) => {
+        Err(RewriteError::NoRoute(_)) => write_error(out, &format!("ERR fencegate hold: {NO_PORT}{failure}")),
+        Err(RewriteError::Unreadable) => {
             write_error(out, "ERR fencegate hold: the list of nodes has an unknown form")
         }
     }
@@ -70,7 +71,7 @@ fn translate(listing: Listing, value: &[u8], port: &Port, out: &mut Vec<u8>) {
 
 /// Makes sure that an address from a reply is a gate's. A gate before version 0.4 gives those of the servers, and a
 /// server would ignore the token.
-pub(super) async fn check_gate(gate: &mut opening::Link) -> io::Result<()> {
+pub(super) async fn check_gate(gate: &mut opening::RelaySocket) -> io::Result<()> {
     gate.send(GATE_PROBE).await?;
     let reading = async {
         let mut len = 1;

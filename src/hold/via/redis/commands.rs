@@ -4,15 +4,15 @@ use std::collections::HashSet;
 use std::sync::LazyLock;
 
 use super::effect::{effect, parts};
-use super::words::{Command, key_of, upper};
-use crate::hold::presented::Presented;
-use crate::hold::verdict::{Effect, Request, Target};
-use crate::hold::via::session::Session;
-use crate::wire::resp::addresses::Listing;
+use super::words::{JobRedisCommand, key_of, upper};
+use crate::hold::presented::PresentedTokens;
+use crate::hold::verdict::{JobRequest, JobRequestTarget, RequestEffect};
+use crate::hold::via::session::RelaySession;
+use crate::wire::resp::addresses::AddressListing;
 
 /// The state of a connection, as its commands show it.
 #[derive(Default)]
-pub(super) struct Commands {
+pub(super) struct RedisCommandTracker {
     /// The commands that present the token; empty until they were sent.
     fence: String,
     /// `CLIENT REPLY OFF`
@@ -23,15 +23,15 @@ pub(super) struct Commands {
     /// The first write of the transaction.
     queued_write: Option<String>,
     /// Its key. The `EXEC` waits for that resource.
-    queued_target: Option<Target>,
+    queued_target: Option<JobRequestTarget>,
     /// The number in the last `SELECT`.
     database: u64,
 }
 
 /// What is known of a command's reply.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Note {
-    pub(super) kind: Kind,
+pub(super) struct RedisCommandMeta {
+    pub(super) kind: RedisCommandKind,
     /// The client wants no reply.
     pub(super) is_muted: bool,
     /// The token has gone before the command.
@@ -39,7 +39,7 @@ pub(super) struct Note {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum Kind {
+pub(super) enum RedisCommandKind {
     #[default]
     Plain,
     /// It is malformed, or passes a limit that the gate has too. No store gets it.
@@ -47,7 +47,7 @@ pub(super) enum Kind {
     /// Its code can return any error.
     Script,
     /// Its reply lists servers.
-    Listing(Listing),
+    Listing(AddressListing),
     Multi,
     Exec,
     /// `DISCARD` or `QUIT`.
@@ -61,25 +61,26 @@ pub(super) enum Kind {
     Subscription(u8, u32),
 }
 
-impl Commands {
-    /// For a connection that has begun with the [`presentation`] of this token.
-    pub(super) fn after(presented: Option<&Presented>) -> Commands {
-        Commands {
-            fence: presented.map(presentation).unwrap_or_default(),
-            ..Commands::default()
+impl RedisCommandTracker {
+    /// For a connection that has begun with the [`token_commands`] of this token.
+    pub(super) fn after(presented: Option<&PresentedTokens>) -> RedisCommandTracker {
+        RedisCommandTracker {
+            fence: presented.map(token_commands).unwrap_or_default(),
+            ..RedisCommandTracker::default()
         }
     }
 
     /// Appends the commands that present the token.
-    pub(super) fn present(&mut self, presented: &Presented, out: &mut Vec<u8>) {
-        self.fence = presentation(presented);
+    pub(super) fn present(&mut self, presented: &PresentedTokens, out: &mut Vec<u8>) {
+        self.fence = token_commands(presented);
         out.extend_from_slice(self.fence.as_bytes());
     }
 
     /// Whether the token has yet to go before this command. A subscriber can send none, and its commands need none.
     pub(super) fn lacks_token(&self, words: &[&[u8]]) -> bool {
         let needs_none = |name: String| {
-            matches!(&*name, "PING" | "QUIT" | "RESET") || matches!(kind(&name, 0), Kind::Subscription(..))
+            matches!(&*name, "PING" | "QUIT" | "RESET")
+                || matches!(kind(&name, 0), RedisCommandKind::Subscription(..))
         };
         self.fence.is_empty() && !needs_none(upper(words, 0))
     }
@@ -96,37 +97,48 @@ impl Commands {
     }
 
     /// The note for all commands with the name of this one, if they only read or write.
-    pub(super) fn note_in_series(command: &Command<'_>) -> Option<Note> {
+    pub(super) fn meta_in_series(command: &JobRedisCommand<'_>) -> Option<RedisCommandMeta> {
         let name = upper(&command.words, 0);
-        let (request, note) = Commands::default().request(&name, command);
-        let fits = matches!(note.kind, Kind::Plain | Kind::Script)
-            && matches!(request.effect, Effect::Read | Effect::Write(_))
+        let (request, meta) = RedisCommandTracker::default().request(&name, command);
+        let fits = matches!(meta.kind, RedisCommandKind::Plain | RedisCommandKind::Script)
+            && matches!(request.effect, RequestEffect::Read | RequestEffect::Write(_))
             && !DEPEND_ON_ARGUMENTS.contains(&&*name);
-        fits.then_some(Note {
+        fits.then_some(RedisCommandMeta {
             has_token: true,
-            ..note
+            ..meta
         })
     }
 
-    pub(super) fn request_in_series(command: &Command<'_>) -> Request {
-        Commands::default().request(&upper(&command.words, 0), command).0
+    pub(super) fn request_in_series(command: &JobRedisCommand<'_>) -> JobRequest {
+        RedisCommandTracker::default()
+            .request(&upper(&command.words, 0), command)
+            .0
     }
 
     /// Reports a command, or the start of one, and appends what the gate gets for it.
-    pub(super) fn forward(&mut self, command: &Command<'_>, out: &mut Vec<u8>, session: &Session<'_, Note>) {
-        let Some((request, note)) = self.translate(command, out) else {
+    pub(super) fn forward(
+        &mut self,
+        command: &JobRedisCommand<'_>,
+        out: &mut Vec<u8>,
+        session: &RelaySession<'_, RedisCommandMeta>,
+    ) {
+        let Some((request, meta)) = self.translate(command, out) else {
             return;
         };
         let is_write = request.effect.fingerprint().is_some();
-        session.expect(request, note);
+        session.begin_request(request, meta);
         if is_write && session.port.is_strict {
             parts(command, self.database, |part| session.report_part(part));
         }
     }
 
     /// Returns the request if a reply will come.
-    fn translate(&mut self, command: &Command<'_>, out: &mut Vec<u8>) -> Option<(Request, Note)> {
-        let Command { words, is_whole, .. } = command;
+    fn translate(
+        &mut self,
+        command: &JobRedisCommand<'_>,
+        out: &mut Vec<u8>,
+    ) -> Option<(JobRequest, RedisCommandMeta)> {
+        let JobRedisCommand { words, is_whole, .. } = command;
         let mut bytes = command.bytes;
         let name = upper(words, 0);
         let second = upper(words, 1);
@@ -147,27 +159,28 @@ impl Commands {
             out.extend_from_slice(bytes);
             return None;
         }
-        let (request, note) = self.request(&name, command);
+        let (request, meta) = self.request(&name, command);
         // The gate treats a wrong token more strictly if it knows that the client doesn't see the error.
         let has_token = name == "FENCE" || (&*name, &*second) == ("CLIENT", "SETNAME");
-        let is_silent = has_token && note.is_muted && !self.is_in_transaction;
+        let is_silent = has_token && meta.is_muted && !self.is_in_transaction;
         if is_silent {
             out.extend_from_slice(SKIP.as_bytes());
         }
         out.extend_from_slice(bytes);
-        if note.kind == Kind::Reset && *is_whole {
+        if meta.kind == RedisCommandKind::Reset && *is_whole {
             out.extend_from_slice(self.fence.as_bytes());
         }
-        (!is_silent).then_some((request, note))
+        (!is_silent).then_some((request, meta))
     }
 
-    fn request(&mut self, name: &str, command: &Command<'_>) -> (Request, Note) {
+    fn request(&mut self, name: &str, command: &JobRedisCommand<'_>) -> (JobRequest, RedisCommandMeta) {
         let words = &command.words;
-        let kind = Listing::of(words).map_or_else(|| kind(name, words.len()), Kind::Listing);
+        let kind =
+            AddressListing::of(words).map_or_else(|| kind(name, words.len()), RedisCommandKind::Listing);
         let (mut what, mut is_write) = describe(words);
         let (effect, mut target) = effect(name, command, is_write);
         let is_skipped = std::mem::take(&mut self.skips_next);
-        if kind == Kind::Reset {
+        if kind == RedisCommandKind::Reset {
             self.replies_off = false;
             self.database = 0;
         } else if name == "SELECT" {
@@ -176,28 +189,29 @@ impl Commands {
         if matches!(name, "EXEC" | "DISCARD" | "RESET") {
             self.is_in_transaction = false;
             target = self.queued_target.take();
-            if let (Some(write), Kind::Exec) = (self.queued_write.take(), kind) {
+            if let (Some(write), RedisCommandKind::Exec) = (self.queued_write.take(), kind) {
                 what = format!("EXEC of {write}");
                 is_write = true;
             }
-        } else if kind == Kind::Multi {
+        } else if kind == RedisCommandKind::Multi {
             self.is_in_transaction = true;
         } else if self.is_in_transaction && is_write && self.queued_write.is_none() {
             self.queued_write = Some(what.clone());
             self.queued_target.clone_from(&target);
         }
-        let is_muted = (is_skipped || self.replies_off) && !matches!(kind, Kind::Subscription(..));
-        let note = Note {
+        let is_muted =
+            (is_skipped || self.replies_off) && !matches!(kind, RedisCommandKind::Subscription(..));
+        let meta = RedisCommandMeta {
             kind,
             is_muted,
             has_token: !self.fence.is_empty(),
         };
-        (Request::new(what, is_write).with(effect, target), note)
+        (JobRequest::new(what, is_write).with(effect, target), meta)
     }
 }
 
 /// The commands that present the token. If the gate refuses it without a reply, it refuses all later writes.
-pub(super) fn presentation(presented: &Presented) -> String {
+pub(super) fn token_commands(presented: &PresentedTokens) -> String {
     let token = presented.token();
     // Gates before version 0.7 take `FENCE REPORT` for a wrong token, so the right one must follow.
     let mut commands = format!(
@@ -212,22 +226,22 @@ pub(super) fn presentation(presented: &Presented) -> String {
     commands
 }
 
-fn kind(name: &str, words: usize) -> Kind {
+fn kind(name: &str, words: usize) -> RedisCommandKind {
     if let Some(index) = SUBSCRIPTIONS
         .iter()
         .position(|known| known.eq_ignore_ascii_case(name))
     {
-        return Kind::Subscription(index as u8, words.max(2) as u32 - 1);
+        return RedisCommandKind::Subscription(index as u8, words.max(2) as u32 - 1);
     }
     match name {
-        "MULTI" => Kind::Multi,
-        "EXEC" => Kind::Exec,
-        "DISCARD" | "QUIT" => Kind::Discard,
-        "RESET" => Kind::Reset,
-        "MONITOR" => Kind::Monitor,
-        "SYNC" | "PSYNC" => Kind::Sync,
-        _ if name.starts_with("EVAL") || name.starts_with("FCALL") => Kind::Script,
-        _ => Kind::Plain,
+        "MULTI" => RedisCommandKind::Multi,
+        "EXEC" => RedisCommandKind::Exec,
+        "DISCARD" | "QUIT" => RedisCommandKind::Discard,
+        "RESET" => RedisCommandKind::Reset,
+        "MONITOR" => RedisCommandKind::Monitor,
+        "SYNC" | "PSYNC" => RedisCommandKind::Sync,
+        _ if name.starts_with("EVAL") || name.starts_with("FCALL") => RedisCommandKind::Script,
+        _ => RedisCommandKind::Plain,
     }
 }
 
@@ -238,8 +252,10 @@ pub(super) fn describe(words: &[&[u8]]) -> (String, bool) {
     if name == "EVALSHA" {
         name = "EVAL".into();
     }
-    let is_write =
-        !name.is_empty() && !name.ends_with("_RO") && !READS.contains(&*name) && Listing::of(words).is_none();
+    let is_write = !name.is_empty()
+        && !name.ends_with("_RO")
+        && !READS.contains(&*name)
+        && AddressListing::of(words).is_none();
     let what = match key_of(&name, words).filter(|_| is_write) {
         Some(key) => format!("{name} {}", String::from_utf8_lossy(&key[..key.len().min(400)])),
         None => name,

@@ -2,11 +2,15 @@
 
 use sha1::{Digest, Sha1};
 
-use super::words::{Command, key_of, upper};
-use crate::hold::verdict::{Effect, Fingerprint, Part, Target};
+use super::words::{JobRedisCommand, key_of, upper};
+use crate::hold::verdict::{JobRequestTarget, RequestEffect, WriteFingerprint, WritePart};
 
 /// The effect of a command and its first key. `may_write` is false for the commands that are known to change no key.
-pub(super) fn effect(name: &str, command: &Command<'_>, may_write: bool) -> (Effect, Option<Target>) {
+pub(super) fn effect(
+    name: &str,
+    command: &JobRedisCommand<'_>,
+    may_write: bool,
+) -> (RequestEffect, Option<JobRequestTarget>) {
     let words = &command.words;
     let has = |wanted: &str| {
         words
@@ -14,61 +18,67 @@ pub(super) fn effect(name: &str, command: &Command<'_>, may_write: bool) -> (Eff
             .any(|word| word.eq_ignore_ascii_case(wanted.as_bytes()))
     };
     let fingerprint = || fingerprint(name, command);
-    let key = || Some(Target::named(key_of(name, words).unwrap_or(name.as_bytes())));
+    let key = || {
+        Some(JobRequestTarget::named(
+            key_of(name, words).unwrap_or(name.as_bytes()),
+        ))
+    };
     match name {
-        "" | "QUIT" | "RESET" | "FENCE" | "EXEC" | "DISCARD" | "UNWATCH" | "COMMAND" => (Effect::None, None),
-        "CLIENT" if matches!(&*upper(words, 1), "LIST" | "INFO" | "KILL") => (Effect::Read, None),
-        "AUTH" | "HELLO" | "CLIENT" | "SELECT" | "MULTI" | "ASKING" | "READONLY" | "READWRITE" => {
-            (Effect::Prelude, None)
+        "" | "QUIT" | "RESET" | "FENCE" | "EXEC" | "DISCARD" | "UNWATCH" | "COMMAND" => {
+            (RequestEffect::None, None)
         }
-        "WATCH" => (Effect::Prelude, key()),
-        "PUBLISH" | "SPUBLISH" => (Effect::Write(fingerprint()), None),
+        "CLIENT" if matches!(&*upper(words, 1), "LIST" | "INFO" | "KILL") => (RequestEffect::Read, None),
+        "AUTH" | "HELLO" | "CLIENT" | "SELECT" | "MULTI" | "ASKING" | "READONLY" | "READWRITE" => {
+            (RequestEffect::SetupRequest, None)
+        }
+        "WATCH" => (RequestEffect::SetupRequest, key()),
+        "PUBLISH" | "SPUBLISH" => (RequestEffect::Write(fingerprint()), None),
         "FUNCTION" | "ACL"
             if matches!(
                 &*upper(words, 1),
                 "LOAD" | "DELETE" | "FLUSH" | "RESTORE" | "SETUSER" | "DELUSER"
             ) =>
         {
-            (Effect::Write(fingerprint()), None)
+            (RequestEffect::Write(fingerprint()), None)
         }
         // Libraries try these by themselves, and they change no data.
         "CONFIG" | "CLUSTER" | "SENTINEL" | "SCRIPT" | "FUNCTION" | "ACL" | "MODULE" | "SLOWLOG"
-        | "LATENCY" | "LASTSAVE" => (Effect::Read, None),
+        | "LATENCY" | "LASTSAVE" => (RequestEffect::Read, None),
         "SORT" | "GEORADIUS" | "GEORADIUSBYMEMBER" if !has("STORE") && !has("STOREDIST") => {
-            (Effect::Read, key())
+            (RequestEffect::Read, key())
         }
         "BLPOP" | "BRPOP" | "BLMOVE" | "BRPOPLPUSH" | "BLMPOP" | "BZPOPMIN" | "BZPOPMAX" | "BZMPOP" => {
-            (Effect::Pop(fingerprint()), key())
+            (RequestEffect::Pop(fingerprint()), key())
         }
-        "XREADGROUP" if has("BLOCK") => (Effect::Pop(fingerprint()), key()),
-        _ if may_write => (Effect::Write(fingerprint()), key()),
-        _ => (Effect::Read, key()),
+        "XREADGROUP" if has("BLOCK") => (RequestEffect::Pop(fingerprint()), key()),
+        _ if may_write => (RequestEffect::Write(fingerprint()), key()),
+        _ => (RequestEffect::Read, key()),
     }
 }
 
 /// Tells the parts of a write, as far as it has come. `database` is the number that the connection has selected.
-pub(super) fn parts(command: &Command<'_>, database: u64, mut tell: impl FnMut(Part<'_>)) {
+pub(super) fn parts(command: &JobRedisCommand<'_>, database: u64, mut on_part: impl FnMut(WritePart<'_>)) {
     let name = upper(&command.words, 0);
     let script = hash_of_script(&name, command);
-    tell(Part::Head(Fingerprint::of((
+    on_part(WritePart::Head(WriteFingerprint::of((
         database,
         script.as_deref().unwrap_or(name.as_bytes()),
     ))));
-    tell(Part::Data(&command.data(script.is_some())));
+    on_part(WritePart::Data(&command.data(script.is_some())));
     if command.is_whole {
-        tell(Part::End);
+        on_part(WritePart::End);
     }
 }
 
-fn fingerprint(name: &str, command: &Command<'_>) -> Fingerprint {
+fn fingerprint(name: &str, command: &JobRedisCommand<'_>) -> WriteFingerprint {
     match hash_of_script(name, command) {
-        Some(hash) => Fingerprint::of((hash, Fingerprint::of_start(command.arguments))),
-        None => Fingerprint::of_start(command.bytes),
+        Some(hash) => WriteFingerprint::of((hash, WriteFingerprint::of_start(command.arguments))),
+        None => WriteFingerprint::of_start(command.bytes),
     }
 }
 
 /// A client repeats an `EVALSHA` as `EVAL` if the server may have lost the script, and the other way round.
-fn hash_of_script(name: &str, command: &Command<'_>) -> Option<Vec<u8>> {
+fn hash_of_script(name: &str, command: &JobRedisCommand<'_>) -> Option<Vec<u8>> {
     let second = command.words.get(1)?;
     match name {
         "EVAL" => Some(

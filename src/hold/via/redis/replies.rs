@@ -1,52 +1,52 @@
 //! Finds the command of each reply, and the gate's refusals. A refusal is always a whole reply, never a part of
 //! one.
 
-use super::cluster::Addresses;
-use super::commands::{Kind, Note, SUBSCRIPTIONS};
+use super::cluster::ClusterAddressRewriter;
+use super::commands::{RedisCommandKind, RedisCommandMeta, SUBSCRIPTIONS};
 use crate::clients::redis::OUTAGE_PUSH;
-use crate::hold::verdict::{Effect, Event, Failure, Outcome, Request};
-use crate::hold::via::session::Session;
-use crate::report::{Refusal, RefusalKind};
-use crate::wire::report::{FENCING_PUSH, Fencing};
-use crate::wire::resp::addresses::Awaited;
-use crate::wire::resp::{Frame, ProtocolError, Replies, short_reply};
+use crate::hold::verdict::{ConnectionEvent, JobRequest, RequestEffect, RequestFailure, RequestOutcome};
+use crate::hold::via::session::RelaySession;
+use crate::report::{GateRefusal, RefusalKind};
+use crate::wire::report::{FENCING_PUSH, FencingStatus};
+use crate::wire::resp::addresses::AwaitedReply;
+use crate::wire::resp::{ReplyParser, ReplySummary, RespError, short_reply};
 
 #[derive(Default)]
-pub(super) struct Reader {
-    replies: Replies,
+pub(super) struct RedisReplyTracker {
+    replies: ReplyParser,
     /// The first bytes of the present reply. They wait here until it is known what the reply is.
     start: Vec<u8>,
     /// Set when that is known.
-    disposition: Option<Disposition>,
+    disposition: Option<ReplyDisposition>,
     /// The kind of the present reply's command, once its disposition is known.
-    kind: Option<Kind>,
-    addresses: Addresses,
+    kind: Option<RedisCommandKind>,
+    addresses: ClusterAddressRewriter,
     /// The subscriptions in RESP2, where a message looks like a reply: channels and patterns, and shard channels.
     subscribed: [i64; 2],
     is_monitor: bool,
     /// The refusal of a read that has made the open transaction fail.
-    aborted_by: Option<Refusal>,
-    is_lost: bool,
+    aborted_by: Option<GateRefusal>,
+    is_desynchronized: bool,
     /// It is known whether a gate is at the other end.
     is_known: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Disposition {
+enum ReplyDisposition {
     Passes,
     Muted,
     /// It passes, and ends with the number of subscriptions of this kind.
     Confirms(usize),
 }
 
-impl Reader {
+impl RedisReplyTracker {
     /// Appends the replies that the client wants to `out`. Returns how many bytes it has taken.
     pub(super) fn read(
         &mut self,
         bytes: &[u8],
         out: &mut Vec<u8>,
-        session: &Session<'_, Note>,
-    ) -> Result<usize, ProtocolError> {
+        session: &RelaySession<'_, RedisCommandMeta>,
+    ) -> Result<usize, RespError> {
         let mut at = 0;
         while at < bytes.len() {
             if let len @ 1.. = self.take_successes(&bytes[at..], session) {
@@ -56,12 +56,12 @@ impl Reader {
             }
             let is_data = self.replies.is_between()
                 && bytes[at] != b'-'
-                && session.first_note(|note| note.kind) == Some(Kind::Sync);
+                && session.with_oldest_meta(|meta| meta.kind) == Some(RedisCommandKind::Sync);
             let (Ok((len, ends)), false) = (self.replies.read(&bytes[at..]), is_data) else {
                 if is_data {
-                    session.finish(Outcome::Done);
+                    session.finish(RequestOutcome::Done);
                 }
-                self.is_lost = true;
+                self.is_desynchronized = true;
                 out.append(&mut self.start);
                 break;
             };
@@ -72,16 +72,16 @@ impl Reader {
             }
             if let Some(disposition) = self.disposition {
                 let awaited = match self.kind {
-                    Some(Kind::Listing(listing)) => Awaited::Listing(listing),
-                    Some(Kind::Multi) => Awaited::Multi,
-                    Some(Kind::Exec) => Awaited::Exec,
-                    _ => Awaited::Other,
+                    Some(RedisCommandKind::Listing(listing)) => AwaitedReply::Listing(listing),
+                    Some(RedisCommandKind::Multi) => AwaitedReply::Multi,
+                    Some(RedisCommandKind::Exec) => AwaitedReply::Exec,
+                    _ => AwaitedReply::Other,
                 };
-                let out = (disposition != Disposition::Muted).then_some(&mut *out);
+                let out = (disposition != ReplyDisposition::Muted).then_some(&mut *out);
                 self.addresses.pass(&self.start, awaited, session.port, out)?;
                 self.start.clear();
             }
-            if ends && let Some(Disposition::Confirms(kind)) = self.disposition.take() {
+            if ends && let Some(ReplyDisposition::Confirms(kind)) = self.disposition.take() {
                 self.subscribed[kind] = self.replies.frame().integer().unwrap_or_default();
             }
         }
@@ -89,14 +89,15 @@ impl Reader {
     }
 
     /// Reports the whole replies at the start of `bytes` that are simple and no errors. Returns their length.
-    fn take_successes(&self, bytes: &[u8], session: &Session<'_, Note>) -> usize {
+    fn take_successes(&self, bytes: &[u8], session: &RelaySession<'_, RedisCommandMeta>) -> usize {
         let is_between = self.replies.is_between() && self.start.is_empty();
         if !is_between || !self.is_known || self.is_monitor || self.subscribed != [0, 0] {
             return 0;
         }
         let mut rest = bytes;
-        session.finish_while(|note| {
-            let is_plain = matches!(note.kind, Kind::Plain | Kind::Script) && !note.is_muted;
+        session.finish_while(|meta| {
+            let is_plain =
+                matches!(meta.kind, RedisCommandKind::Plain | RedisCommandKind::Script) && !meta.is_muted;
             let is_done = is_plain && !rest.starts_with(b"-") && !rest.starts_with(b"+QUEUED\r");
             let len = short_reply(rest).filter(|_| is_done);
             rest = &rest[len.unwrap_or(0)..];
@@ -106,94 +107,103 @@ impl Reader {
     }
 
     /// Whether the rest of the connection is not made of replies.
-    pub(super) fn is_lost(&self) -> bool {
-        self.is_lost
+    pub(super) fn is_desynchronized(&self) -> bool {
+        self.is_desynchronized
     }
 
     /// Decides about a reply whose start has come.
-    fn classify(&mut self, session: &Session<'_, Note>) -> Disposition {
+    fn classify(&mut self, session: &RelaySession<'_, RedisCommandMeta>) -> ReplyDisposition {
         self.kind = None;
         if let Some(word) = self.start.strip_prefix(FENCING_PUSH.as_bytes()) {
             // It comes before the reply to the write that it is about.
-            let what = session.first_name();
-            let fencing = Fencing::named(word.trim_ascii_end());
+            let what = session.oldest_request_name();
+            let fencing = FencingStatus::named(word.trim_ascii_end());
             session.port.report_fencing(what.unwrap_or_default(), fencing);
-            if fencing == Some(Fencing::Exempt) {
-                session.report(Event::Exempt);
+            if fencing == Some(FencingStatus::Exempt) {
+                session.report(ConnectionEvent::Exempt);
             }
             self.is_known = true;
-            return Disposition::Muted;
+            return ReplyDisposition::Muted;
         }
         if self.start.starts_with(OUTAGE_PUSH.as_bytes()) {
             return self.report_outage(session);
         }
         if !self.is_known
             && !self.start.starts_with(b"-FENCED ")
-            && session.first_note(|note| note.has_token) == Some(true)
+            && session.with_oldest_meta(|meta| meta.has_token) == Some(true)
         {
             session.port.report_fencing("", None);
             self.is_known = true;
         }
         let frame = self.replies.frame();
-        if let Some(disposition) = self.unasked(frame, session) {
+        if let Some(disposition) = self.classify_push(frame, session) {
             return disposition;
         }
         let is_fine = !frame.is_error();
-        let note = session.first_note(|note| *note);
-        self.kind = note.map(|note| note.kind);
+        let meta = session.with_oldest_meta(|meta| *meta);
+        self.kind = meta.map(|meta| meta.kind);
         match self.kind {
-            Some(Kind::Reset) if is_fine => (self.subscribed, self.is_monitor) = ([0, 0], false),
-            Some(Kind::Monitor) => self.is_monitor |= is_fine,
-            Some(Kind::Multi) if is_fine => self.aborted_by = None,
+            Some(RedisCommandKind::Reset) if is_fine => (self.subscribed, self.is_monitor) = ([0, 0], false),
+            Some(RedisCommandKind::Monitor) => self.is_monitor |= is_fine,
+            Some(RedisCommandKind::Multi) if is_fine => self.aborted_by = None,
             _ => {}
         }
         match self.refusal(self.kind) {
             Some(why) => self.report_refusal(why, session),
             None => self.report_reply(is_fine, session),
         }
-        match note {
-            Some(Note { is_muted: true, .. }) => Disposition::Muted,
-            Some(_) | None => Disposition::Passes,
+        match meta {
+            Some(RedisCommandMeta { is_muted: true, .. }) => ReplyDisposition::Muted,
+            Some(_) | None => ReplyDisposition::Passes,
         }
     }
 
     /// The gate refuses all commands that wait, and closes the connection. The job sees only that end.
-    fn report_outage(&mut self, session: &Session<'_, Note>) -> Disposition {
+    fn report_outage(&mut self, session: &RelaySession<'_, RedisCommandMeta>) -> ReplyDisposition {
         self.start.drain(..OUTAGE_PUSH.len());
         if let Some(why) = self.refusal(None) {
             while !session.is_idle() {
-                session.finish(Outcome::Refused(session.port.refused(why.clone(), false)));
+                session.finish(RequestOutcome::Refused(session.port.refused(why.clone(), false)));
             }
         }
         match session.port.is_own() {
-            true => Disposition::Passes,
-            false => Disposition::Muted,
+            true => ReplyDisposition::Passes,
+            false => ReplyDisposition::Muted,
         }
     }
 
     /// Reports a reply that has no reason of the gate.
-    fn report_reply(&self, is_fine: bool, session: &Session<'_, Note>) {
+    fn report_reply(&self, is_fine: bool, session: &RelaySession<'_, RedisCommandMeta>) {
         let Some(kind) = self.kind else { return };
         let begins = |code: &str| self.start.starts_with(code.as_bytes());
         let (outcome, end_of_transaction) = match kind {
             // The gate answers for its `clients` exactly as a server does.
             _ if begins("-NOAUTH ") || begins("-WRONGPASS ") => {
-                (Outcome::Intercepted(Failure::login()), None)
+                (RequestOutcome::Intercepted(RequestFailure::login()), None)
             }
             // Gates before version 0.10 refuse it in the words of Redis.
-            Kind::Unreadable => {
+            RedisCommandKind::Unreadable => {
                 let why = String::from_utf8_lossy(self.start.trim_ascii_end());
-                (Outcome::Failed(Failure::new(RefusalKind::Final, &why)), None)
+                (
+                    RequestOutcome::Failed(RequestFailure::new(RefusalKind::Final, &why)),
+                    None,
+                )
             }
             // Each worker of a stream creates its group at its start, and expects this error.
-            _ if begins("-BUSYGROUP ") => (Outcome::Declined, None),
-            Kind::Exec if !is_fine => (Outcome::Unavailable, Some(Event::Aborted)),
+            _ if begins("-BUSYGROUP ") => (RequestOutcome::Declined, None),
+            RedisCommandKind::Exec if !is_fine => {
+                (RequestOutcome::Unavailable, Some(ConnectionEvent::Aborted))
+            }
             // A watched key has changed.
-            Kind::Exec if begins("*-1") || begins("_") => (Outcome::Unavailable, Some(Event::RolledBack)),
-            Kind::Discard | Kind::Reset => (Outcome::Unavailable, Some(Event::RolledBack)),
-            _ if !is_fine => (Outcome::Unavailable, None),
-            _ if begins("+QUEUED\r") => (Outcome::Uncommitted, None),
-            _ => (Outcome::Done, None),
+            RedisCommandKind::Exec if begins("*-1") || begins("_") => {
+                (RequestOutcome::Unavailable, Some(ConnectionEvent::RolledBack))
+            }
+            RedisCommandKind::Discard | RedisCommandKind::Reset => {
+                (RequestOutcome::Unavailable, Some(ConnectionEvent::RolledBack))
+            }
+            _ if !is_fine => (RequestOutcome::Unavailable, None),
+            _ if begins("+QUEUED\r") => (RequestOutcome::Uncommitted, None),
+            _ => (RequestOutcome::Done, None),
         };
         session.finish(outcome);
         if let Some(event) = end_of_transaction {
@@ -202,50 +212,54 @@ impl Reader {
     }
 
     /// `Some` for a message, a confirmation or another push.
-    fn unasked(&self, frame: &Frame, session: &Session<'_, Note>) -> Option<Disposition> {
+    fn classify_push(
+        &self,
+        frame: &ReplySummary,
+        session: &RelaySession<'_, RedisCommandMeta>,
+    ) -> Option<ReplyDisposition> {
         let word = frame.word().unwrap_or_default();
-        let awaited = session.first_note(|note| note.kind);
-        let is_awaited = matches!(awaited, Some(Kind::Subscription(index, _)) if SUBSCRIPTIONS[usize::from(index)].as_bytes() == word);
+        let awaited = session.with_oldest_meta(|meta| meta.kind);
+        let is_awaited = matches!(awaited, Some(RedisCommandKind::Subscription(index, _)) if SUBSCRIPTIONS[usize::from(index)].as_bytes() == word);
         match awaited {
-            Some(Kind::Subscription(index, left @ 2..)) if is_awaited => {
-                session.first_note(|note| note.kind = Kind::Subscription(index, left - 1));
+            Some(RedisCommandKind::Subscription(index, left @ 2..)) if is_awaited => {
+                session.with_oldest_meta(|meta| meta.kind = RedisCommandKind::Subscription(index, left - 1));
             }
-            _ if is_awaited => _ = session.finish(Outcome::Done),
+            _ if is_awaited => _ = session.finish(RequestOutcome::Done),
             _ => {}
         }
         let is_subscribed = frame.kind() == b'*' && (is_awaited || self.subscribed != [0, 0]);
         if is_subscribed && let Some(at) = SUBSCRIPTIONS.iter().position(|name| name.as_bytes() == word) {
             // The last two are for shard channels.
-            return Some(Disposition::Confirms(at / 4));
+            return Some(ReplyDisposition::Confirms(at / 4));
         }
         let is_message = is_subscribed && matches!(word, b"message" | b"pmessage" | b"smessage");
         let is_monitored = self.is_monitor && matches!(self.start[..], [b'+', b'0'..=b'9', ..]);
-        (frame.is_push() || is_message || is_monitored).then_some(Disposition::Passes)
+        (frame.is_push() || is_message || is_monitored).then_some(ReplyDisposition::Passes)
     }
 
     /// The reason and the detail, if the gate has refused the command.
-    fn refusal(&mut self, kind: Option<Kind>) -> Option<Refusal> {
-        if kind == Some(Kind::Exec) && self.start.starts_with(b"-EXECABORT") {
+    fn refusal(&mut self, kind: Option<RedisCommandKind>) -> Option<GateRefusal> {
+        if kind == Some(RedisCommandKind::Exec) && self.start.starts_with(b"-EXECABORT") {
             return self.aborted_by.take();
         }
         let why = String::from_utf8_lossy(self.start.strip_prefix(b"-FENCED ")?.trim_ascii_end());
-        let why = Refusal::read(&why);
+        let why = GateRefusal::read(&why);
         // A script may check tokens by itself, but it knows nothing of rules.
-        let is_own = kind == Some(Kind::Script) && why.is_for_token() && !why.names_a_rule();
+        let is_own = kind == Some(RedisCommandKind::Script) && why.is_for_token() && !why.names_a_rule();
         (!is_own).then_some(why)
     }
 
-    fn report_refusal(&mut self, why: Refusal, session: &Session<'_, Note>) {
+    fn report_refusal(&mut self, why: GateRefusal, session: &RelaySession<'_, RedisCommandMeta>) {
         // The gate refuses the whole connection.
         if session.is_idle() {
-            let any = Request::new("a command".into(), true).with(Effect::Prelude, None);
-            session.expect(any, Note::default());
+            let any = JobRequest::new("a command".into(), true).with(RequestEffect::SetupRequest, None);
+            session.begin_request(any, RedisCommandMeta::default());
         }
         if why.is_for_token() {
-            let is_read = session.judged(|own| own.oldest().is_some_and(|sent| !sent.request.is_write));
+            let is_read = session.with_tracker(|own| own.oldest().is_some_and(|sent| !sent.request.is_write));
             self.aborted_by = (is_read == Some(true)).then(|| why.clone());
         }
-        session.finish(Outcome::Refused(session.port.refused(why, false)));
+        session.finish(RequestOutcome::Refused(session.port.refused(why, false)));
     }
 }
 

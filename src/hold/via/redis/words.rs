@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
-use crate::wire::resp::Requests;
+use crate::wire::resp::CommandParser;
 
 /// A command, or the start of a large one.
-pub(super) struct Command<'c> {
+pub(super) struct JobRedisCommand<'c> {
     pub(super) words: Vec<&'c [u8]>,
     pub(super) bytes: &'c [u8],
     pub(super) is_whole: bool,
@@ -15,10 +15,10 @@ pub(super) struct Command<'c> {
     behind_name: Option<&'c [u8]>,
 }
 
-impl<'c> Command<'c> {
+impl<'c> JobRedisCommand<'c> {
     /// `requests` has just found it in the first `len` bytes of `received`.
-    pub(super) fn found(requests: &'c Requests, received: &'c [u8], len: usize) -> Command<'c> {
-        Command {
+    pub(super) fn found(requests: &'c CommandParser, received: &'c [u8], len: usize) -> JobRedisCommand<'c> {
+        JobRedisCommand {
             words: requests.words(received).collect(),
             bytes: &received[..len],
             is_whole: !requests.is_passing(),

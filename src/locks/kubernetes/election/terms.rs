@@ -1,42 +1,42 @@
 //! What the writes of a Lease mean for the process that is followed. Pure.
 
-use crate::locks::kubernetes::record::Record;
-use crate::locks::kubernetes::term::rule::{Habit, has_ended};
-use crate::locks::{Candidacy, Identity, Number};
+use crate::locks::kubernetes::record::LeaseRecord;
+use crate::locks::kubernetes::term::rule::{ElectorStyle, has_ended};
+use crate::locks::{Candidacy, IdentityPattern, LockToken};
 
 /// The history of a Lease since the process has started.
-pub(super) struct Terms {
-    identity: Identity,
+pub(super) struct TermTracker {
+    identity: IdentityPattern,
     /// The identity of an earlier process that matches the pattern too. It may still run.
     predecessor: Option<String>,
     has_met_predecessor: bool,
     /// All writes up to this version of the cluster are seen.
     version: u64,
     /// The Lease at that version.
-    last: Option<Record>,
-    habit: Habit,
+    last: Option<LeaseRecord>,
+    style: ElectorStyle,
     /// The version of the first record of the process's term.
-    number: Option<u64>,
-    out: Option<String>,
+    token: Option<u64>,
+    end_reason: Option<String>,
 }
 
-impl Terms {
-    pub(super) fn new(identity: Identity) -> Terms {
-        Terms {
+impl TermTracker {
+    pub(super) fn new(identity: IdentityPattern) -> TermTracker {
+        TermTracker {
             identity,
             predecessor: None,
             has_met_predecessor: false,
             version: 0,
             last: None,
-            habit: Habit::Usual,
-            number: None,
-            out: None,
+            style: ElectorStyle::Usual,
+            token: None,
+            end_reason: None,
         }
     }
 
     /// Notes the state before the process starts.
-    pub(super) fn begin(&mut self, version: u64, state: Option<Record>) {
-        let holder = state.as_ref().and_then(Record::holder);
+    pub(super) fn begin(&mut self, version: u64, state: Option<LeaseRecord>) {
+        let holder = state.as_ref().and_then(LeaseRecord::holder);
         self.predecessor = holder
             .filter(|holder| self.identity.is_random_in(holder))
             .map(str::to_owned);
@@ -53,75 +53,80 @@ impl Terms {
     }
 
     /// Whether this is the last state that was seen.
-    pub(super) fn is_at(&self, state: Option<&Record>) -> bool {
-        let key = |record: &Record| (record.version, record.uid.clone());
+    pub(super) fn is_at(&self, state: Option<&LeaseRecord>) -> bool {
+        let key = |record: &LeaseRecord| (record.version, record.uid.clone());
         self.last.as_ref().map(key) == state.map(key)
     }
 
     /// Nothing was written up to this version.
-    pub(super) fn pass(&mut self, version: u64) {
+    pub(super) fn advance_to(&mut self, version: u64) {
         self.version = self.version.max(version);
     }
 
     /// The next write has left this state.
-    pub(super) fn see(&mut self, version: u64, state: Option<Record>) {
-        let holder = state.as_ref().and_then(Record::holder);
+    pub(super) fn apply_write(&mut self, version: u64, state: Option<LeaseRecord>) {
+        let holder = state.as_ref().and_then(LeaseRecord::holder);
         let both = self.last.as_ref().zip(state.as_ref());
-        if self.number.is_none() {
+        if self.token.is_none() {
             // A new label leaves the identity of the process's predecessor in the Lease.
             let is_edit = both.is_some_and(|(last, new)| last.is_unrenewed(new));
             if !is_edit && holder.is_some_and(|holder| self.identity.matches(holder)) {
                 match holder == self.predecessor.as_deref() {
                     true => self.has_met_predecessor = true,
-                    false => self.number = state.as_ref().map(|record| record.version),
+                    false => self.token = state.as_ref().map(|record| record.version),
                 }
             }
         } else if both.is_none_or(|(last, new)| has_ended(last, new)) {
-            let last_holder = self.last.as_ref().and_then(Record::holder);
+            let last_holder = self.last.as_ref().and_then(LeaseRecord::holder);
             let how = match (&state, holder) {
                 (None, _) => "the Lease was deleted".into(),
                 (_, None) => "the Lease was given up".into(),
                 _ if holder == last_holder => "the Lease was taken anew under the same identity".into(),
                 (_, Some(holder)) => format!("{holder:?} has the Lease now"),
             };
-            self.out.get_or_insert(format!("its term has ended: {how}"));
+            self.end_reason
+                .get_or_insert(format!("its term has ended: {how}"));
         }
-        self.habit = both.map_or(Habit::Usual, |(last, new)| self.habit.after(last, new));
+        self.style = both.map_or(ElectorStyle::Usual, |(last, new)| self.style.after(last, new));
         (self.version, self.last) = (version, state);
     }
 
     /// The Lease has this state now, and the writes in between are not known.
-    pub(super) fn skip_to(&mut self, version: u64, state: Option<Record>) {
+    pub(super) fn skip_to(&mut self, version: u64, state: Option<LeaseRecord>) {
         let both = self.last.as_ref().zip(state.as_ref());
-        let is_one_term = both.is_some_and(|(last, new)| self.habit.proves_one_term(last, new));
+        let is_one_term = both.is_some_and(|(last, new)| self.style.proves_one_term(last, new));
         if version < self.version {
             let why = "the versions of the cluster have gone back, as after a restore of its etcd";
-            self.out.get_or_insert(why.into());
-        } else if !is_one_term && self.number.is_none() {
+            self.end_reason.get_or_insert(why.into());
+        } else if !is_one_term && self.token.is_none() {
             let why = "it may have had a term that hold has missed: the Lease may have changed hands, and the API \
                        server no longer has its history";
-            self.out.get_or_insert(why.into());
+            self.end_reason.get_or_insert(why.into());
         } else if !is_one_term && both.is_some_and(|(last, new)| !has_ended(last, new)) {
             let why = "its term may have ended: the Lease doesn't show whether it had another holder meanwhile, and \
                        the API server no longer has its history";
-            self.out.get_or_insert(why.into());
+            self.end_reason.get_or_insert(why.into());
         }
-        self.see(version, state);
+        self.apply_write(version, state);
     }
 
     pub(super) fn is_over(&self) -> bool {
-        self.out.is_some()
+        self.end_reason.is_some()
     }
 
     pub(super) fn candidacy(&self) -> Candidacy {
-        let holder = self.last.as_ref().and_then(Record::holder).map(str::to_owned);
-        match (&self.out, self.number) {
-            (Some(why), _) => Candidacy::Out(why.clone()),
-            (None, Some(number)) => Candidacy::Leads {
-                number: Number::of(number),
+        let holder = self
+            .last
+            .as_ref()
+            .and_then(LeaseRecord::holder)
+            .map(str::to_owned);
+        match (&self.end_reason, self.token) {
+            (Some(why), _) => Candidacy::Ended(why.clone()),
+            (None, Some(token)) => Candidacy::Leading {
+                token: LockToken::of(token),
                 identity: holder.unwrap_or_default(),
             },
-            (None, None) => Candidacy::Waits { leader: holder },
+            (None, None) => Candidacy::Waiting { leader: holder },
         }
     }
 }
@@ -130,7 +135,7 @@ impl Terms {
 mod tests {
     use serde_json::json;
 
-    use super::{Candidacy, Identity, Number, Record, Terms};
+    use super::{Candidacy, IdentityPattern, LeaseRecord, LockToken, TermTracker};
 
     /// Electors take, renew, give up and delete a Lease, and some of their writes are not seen. `B` is followed.
     #[test]
@@ -144,7 +149,7 @@ mod tests {
         };
         let mut terms_with_number = 0;
         for round in 0..3_000 {
-            let mut terms = Terms::new(Identity::read("B").unwrap());
+            let mut terms = TermTracker::new(IdentityPattern::read("B").unwrap());
             let (mut uid, mut holder, mut acquired) = (Some(0), ["A", "B"][round % 2], 1);
             let record = |version: u64, uid: Option<u64>, holder: &str, acquired: u64| {
                 let metadata =
@@ -152,7 +157,7 @@ mod tests {
                 // The electors count nothing, their takes, or their renewals.
                 let count = [0, acquired, version - acquired][round / 6 % 3];
                 let spec = json!({ "holderIdentity": holder, "acquireTime": acquired.to_string(), "renewTime": format!("after {version}"), "leaseTransitions": count });
-                Record::read(json!({ "metadata": metadata, "spec": spec }))
+                LeaseRecord::read(json!({ "metadata": metadata, "spec": spec }))
                     .ok()?
                     .ok()
             };
@@ -170,7 +175,7 @@ mod tests {
                 }
                 has_ended |= !first_term.is_empty() && (holder != "B" || acquired == version);
                 if holder == "B" && !has_ended {
-                    first_term.push(Number::of(version));
+                    first_term.push(LockToken::of(version));
                 }
                 if round % 3 == 0 && below(3) == 0 {
                     (has_gap, had_gap) = (true, true);
@@ -178,16 +183,16 @@ mod tests {
                 }
                 match std::mem::take(&mut has_gap) {
                     true => terms.skip_to(version, record(version, uid, holder, acquired)),
-                    false => terms.see(version, record(version, uid, holder, acquired)),
+                    false => terms.apply_write(version, record(version, uid, holder, acquired)),
                 }
                 match terms.candidacy() {
-                    Candidacy::Waits { .. } => assert!(first_term.is_empty(), "round {round}"),
-                    Candidacy::Leads { number, .. } => {
+                    Candidacy::Waiting { .. } => assert!(first_term.is_empty(), "round {round}"),
+                    Candidacy::Leading { token, .. } => {
                         terms_with_number += 1;
-                        assert!(!has_ended && first_term.contains(&number), "round {round}");
-                        assert!(had_gap || number == first_term[0], "round {round}");
+                        assert!(!has_ended && first_term.contains(&token), "round {round}");
+                        assert!(had_gap || token == first_term[0], "round {round}");
                     }
-                    Candidacy::Out(_) => assert!(has_ended || had_gap, "round {round}"),
+                    Candidacy::Ended(_) => assert!(has_ended || had_gap, "round {round}"),
                 }
             }
         }

@@ -6,10 +6,10 @@
 
 use chrono::{DateTime, TimeDelta};
 
-use crate::locks::kubernetes::record::Record;
+use crate::locks::kubernetes::record::LeaseRecord;
 
 /// Whether the term of `earlier` is over at `later`, whatever was written between both.
-pub(in crate::locks::kubernetes) fn has_ended(earlier: &Record, later: &Record) -> bool {
+pub(in crate::locks::kubernetes) fn has_ended(earlier: &LeaseRecord, later: &LeaseRecord) -> bool {
     let acquired = &earlier.spec.acquire_time;
     // A new time means nothing if the holder writes one at each renewal.
     let is_rewritten = is_near(acquired, &earlier.spec.renew_time)
@@ -20,7 +20,7 @@ pub(in crate::locks::kubernetes) fn has_ended(earlier: &Record, later: &Record) 
 
 /// What the present holder's elector was seen to do. It decides what two records prove about the writes between them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::locks::kubernetes) enum Habit {
+pub(in crate::locks::kubernetes) enum ElectorStyle {
     /// A take changes `acquireTime` or `leaseTransitions`.
     Usual,
     /// A renewal has raised `leaseTransitions`, as in fabric8 5.12.
@@ -29,46 +29,53 @@ pub(in crate::locks::kubernetes) enum Habit {
     InheritsTime,
 }
 
-impl Habit {
+impl ElectorStyle {
     /// The habit of a new holder. `former` is a record from before its term.
-    pub(in crate::locks::kubernetes) fn of_take(former: &Record, record: &Record) -> Habit {
+    pub(in crate::locks::kubernetes) fn of_acquisition(
+        former: &LeaseRecord,
+        record: &LeaseRecord,
+    ) -> ElectorStyle {
         match former.uid == record.uid && former.spec.acquire_time == record.spec.acquire_time {
-            true => Habit::InheritsTime,
-            false => Habit::Usual,
+            true => ElectorStyle::InheritsTime,
+            false => ElectorStyle::Usual,
         }
     }
 
     /// Learns from two records that have no write between them.
-    pub(in crate::locks::kubernetes) fn after(self, last: &Record, next: &Record) -> Habit {
+    pub(in crate::locks::kubernetes) fn after(self, last: &LeaseRecord, next: &LeaseRecord) -> ElectorStyle {
         match self {
-            _ if has_ended(last, next) => Habit::of_take(last, next),
-            Habit::Usual if count_since(last, next) > Some(0) => Habit::CountsRenewals,
-            habit => habit,
+            _ if has_ended(last, next) => ElectorStyle::of_acquisition(last, next),
+            ElectorStyle::Usual if count_since(last, next) > Some(0) => ElectorStyle::CountsRenewals,
+            style => style,
         }
     }
 
     /// Whether the records show that the term was not interrupted between them.
-    pub(in crate::locks::kubernetes) fn proves_one_term(self, earlier: &Record, later: &Record) -> bool {
+    pub(in crate::locks::kubernetes) fn proves_one_term(
+        self,
+        earlier: &LeaseRecord,
+        later: &LeaseRecord,
+    ) -> bool {
         match self {
             _ if earlier.version >= later.version => {
                 earlier.version == later.version && earlier.is_unrenewed(later)
             }
-            Habit::Usual => count_since(earlier, later) == Some(0),
-            Habit::CountsRenewals => count_since(earlier, later) >= Some(0),
-            Habit::InheritsTime => false,
+            ElectorStyle::Usual => count_since(earlier, later) == Some(0),
+            ElectorStyle::CountsRenewals => count_since(earlier, later) >= Some(0),
+            ElectorStyle::InheritsTime => false,
         }
     }
 }
 
 /// The growth of `leaseTransitions`. `None` unless both records have one holder and one `acquireTime`.
-fn count_since(earlier: &Record, later: &Record) -> Option<i64> {
+fn count_since(earlier: &LeaseRecord, later: &LeaseRecord) -> Option<i64> {
     let old = &earlier.spec;
     let new = &later.spec;
     (has_same_holder(earlier, later) && !old.acquire_time.is_empty() && old.acquire_time == new.acquire_time)
         .then(|| new.lease_transitions.saturating_sub(old.lease_transitions))
 }
 
-fn has_same_holder(one: &Record, other: &Record) -> bool {
+fn has_same_holder(one: &LeaseRecord, other: &LeaseRecord) -> bool {
     one.uid == other.uid && one.holder() == other.holder()
 }
 

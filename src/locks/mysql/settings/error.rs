@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use crate::endpoint::lock_url::LockUrlError;
 use crate::endpoint::options::OptionError;
-use crate::locks::sql::options::{UnknownOption, WrongPort};
+use crate::locks::sql::options::{InvalidPortError, UnknownOptionError};
 
 /// No variant shows a password.
 #[derive(Debug, thiserror::Error)]
@@ -15,9 +15,9 @@ pub(crate) enum MysqlUrlError {
     #[error(transparent)]
     Option(#[from] OptionError),
     #[error("the lock's URL {0}")]
-    UnknownOption(UnknownOption),
+    UnknownOption(UnknownOptionError),
     #[error(transparent)]
-    Port(#[from] WrongPort),
+    Port(#[from] InvalidPortError),
     #[error("the lock's URL lacks the database, as mysql://me@db/app?lock=nightly")]
     NoDatabase,
     #[error("a client's certificate needs both ssl-cert and ssl-key")]

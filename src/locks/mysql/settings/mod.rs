@@ -9,137 +9,150 @@ use std::time::Duration;
 pub(crate) use self::error::MysqlUrlError;
 use super::SERVICE;
 use crate::endpoint::lock_url::LockUrl;
-use crate::endpoint::options::{Options, flag};
-use crate::endpoint::tls::{Mode, Tls};
-use crate::locks::password::{self, Account};
+use crate::endpoint::options::{UrlOptions, flag};
+use crate::endpoint::tls::{DatabaseTls, DatabaseTlsMode};
+use crate::locks::password::{self, OsAccount};
 use crate::locks::sql::LOGIN_MAX;
-use crate::locks::sql::options::{self, Known, Variables, not_obeyed};
+use crate::locks::sql::options::{self, KnownOptions, VariableLookup, ignored_setting_warning};
 
 /// It has no `Debug`, because that would show the password.
-pub(super) struct Settings {
-    pub(super) places: Vec<Place>,
+pub(super) struct MysqlUrlSettings {
+    pub(super) addresses: Vec<MysqlAddress>,
     pub(super) user: Option<String>,
     pub(super) password: Option<String>,
     pub(super) database: String,
-    pub(super) tls: Tls,
+    pub(super) tls: DatabaseTls,
     pub(super) login_max: Duration,
-    pub(super) is_original: bool,
+    pub(super) is_legacy_url: bool,
     /// A warning that the lock may be elsewhere than the user thinks.
     pub(super) warning: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Place {
+pub(super) enum MysqlAddress {
     Tcp(String, u16),
     Socket(String),
 }
 
 /// Where the settings come from.
-struct Sources<'a> {
+struct MysqlSettingSources<'a> {
     url: &'a LockUrl,
-    options: Options,
-    variables: Variables<'a>,
+    options: UrlOptions,
+    variables: VariableLookup<'a>,
     my_cnf: String,
-    is_original: bool,
+    is_legacy_url: bool,
 }
 
-impl Settings {
+impl MysqlUrlSettings {
     pub(super) fn read(
         url: &LockUrl,
-        variables: Variables<'_>,
+        variables: VariableLookup<'_>,
         warnings: &mut Vec<String>,
-    ) -> Result<Settings, MysqlUrlError> {
-        let sources = Sources {
+    ) -> Result<MysqlUrlSettings, MysqlUrlError> {
+        let sources = MysqlSettingSources {
             url,
             options: KNOWN.read(&url.options).map_err(MysqlUrlError::UnknownOption)?,
             variables,
-            my_cnf: password::private(&password::at_home(".my.cnf", variables), warnings).unwrap_or_default(),
-            is_original: options::is_original(url, &["mysql", "mariadb"], ORIGINAL),
+            my_cnf: password::read_private(&password::at_home(".my.cnf", variables), warnings)
+                .unwrap_or_default(),
+            is_legacy_url: options::is_legacy_url(url, &["mysql", "mariadb"], LEGACY_OPTIONS),
         };
         let option = |names| sources.options.get(names).map(str::to_owned);
         let database = option("database db").or(Some(url.database.clone()).filter(|name| !name.is_empty()));
         let user = option("user username")
             .or(url.user.clone())
-            .or_else(|| sources.filed("user"));
+            .or_else(|| sources.in_my_cnf("user"));
         let password = url.password().or_else(|| option("password passwd"));
-        Ok(Settings {
+        Ok(MysqlUrlSettings {
             database: database.ok_or(MysqlUrlError::NoDatabase)?,
-            places: sources.places()?,
+            addresses: sources.addresses()?,
             user: user
                 .or_else(|| variables("USER"))
-                .or_else(|| Some(Account::own()?.name)),
+                .or_else(|| Some(OsAccount::own()?.name)),
             password: password
                 .or_else(|| variables("MYSQL_PWD"))
-                .or_else(|| sources.filed("password")),
+                .or_else(|| sources.in_my_cnf("password")),
             tls: sources.tls()?,
             login_max: sources.login_max()?,
-            is_original: sources.is_original,
+            is_legacy_url: sources.is_legacy_url,
             warning: sources.warning(),
         })
     }
 }
 
-impl Sources<'_> {
-    fn filed(&self, key: &str) -> Option<String> {
+impl MysqlSettingSources<'_> {
+    fn in_my_cnf(&self, key: &str) -> Option<String> {
         password::in_my_cnf(&self.my_cnf, key)
     }
 
     /// As for the `mysql` program, the file goes before the variable.
-    fn filed_or(&self, key: &str, variable: &str) -> Option<String> {
-        self.filed(key).or_else(|| (self.variables)(variable))
+    fn in_my_cnf_or_variable(&self, key: &str, variable: &str) -> Option<String> {
+        self.in_my_cnf(key).or_else(|| (self.variables)(variable))
     }
 
-    fn places(&self) -> Result<Vec<Place>, MysqlUrlError> {
+    fn addresses(&self) -> Result<Vec<MysqlAddress>, MysqlUrlError> {
         if let Some(path) = self.options.get(SOCKET) {
-            return Ok(vec![Place::Socket(path.trim_matches(['(', ')']).to_owned())]);
+            return Ok(vec![MysqlAddress::Socket(
+                path.trim_matches(['(', ')']).to_owned(),
+            )]);
         }
         let usual = self
-            .filed_or("port", "MYSQL_TCP_PORT")
+            .in_my_cnf_or_variable("port", "MYSQL_TCP_PORT")
             .filter(|_| !options::is_fixed(self.url));
         let usual = self.options.get("port").or(usual.as_deref());
-        let place = |name: &str, port: Option<u16>| -> Result<Place, MysqlUrlError> {
+        let address = |name: &str, port: Option<u16>| -> Result<MysqlAddress, MysqlUrlError> {
             let path = name.starts_with('/').then(|| name.to_owned());
             if let Some(path) = path.or_else(|| options::socket_in(name)) {
-                return Ok(Place::Socket(path));
+                return Ok(MysqlAddress::Socket(path));
             }
             let port = port.map(Ok).or_else(|| usual.map(options::port));
             let name = if name.is_empty() { "localhost" } else { name };
-            Ok(Place::Tcp(name.to_owned(), port.unwrap_or(Ok(SERVICE.port))?))
+            Ok(MysqlAddress::Tcp(
+                name.to_owned(),
+                port.unwrap_or(Ok(SERVICE.port))?,
+            ))
         };
-        match (self.options.get("host"), &self.url.written[..]) {
-            (Some(name), written) => Ok(vec![place(name, written.first().and_then(|host| host.port))?]),
-            (None, []) => match self.filed_or("host", "MYSQL_HOST") {
-                Some(name) if name != "localhost" => Ok(vec![place(&name, None)?]),
-                _ if self.options.get("port").is_some() => Ok(vec![place("", None)?]),
+        match (self.options.get("host"), &self.url.written_hosts[..]) {
+            (Some(name), written) => Ok(vec![address(name, written.first().and_then(|host| host.port))?]),
+            (None, []) => match self.in_my_cnf_or_variable("host", "MYSQL_HOST") {
+                Some(name) if name != "localhost" => Ok(vec![address(&name, None)?]),
+                _ if self.options.get("port").is_some() => Ok(vec![address("", None)?]),
                 _ => Ok(vec![self.usual_socket()]),
             },
-            (None, written) => written.iter().map(|host| place(&host.name, host.port)).collect(),
+            (None, written) => written
+                .iter()
+                .map(|host| address(&host.name, host.port))
+                .collect(),
         }
     }
 
-    fn usual_socket(&self) -> Place {
+    fn usual_socket(&self) -> MysqlAddress {
         let in_folder = |path: &&str| Path::new(path).parent().is_some_and(Path::is_dir);
         let usual = || SOCKETS.into_iter().find(in_folder).unwrap_or("/tmp/mysql.sock");
-        let named = self.filed_or("socket", "MYSQL_UNIX_PORT");
-        Place::Socket(named.unwrap_or_else(|| usual().to_owned()))
+        let named = self.in_my_cnf_or_variable("socket", "MYSQL_UNIX_PORT");
+        MysqlAddress::Socket(named.unwrap_or_else(|| usual().to_owned()))
     }
 
     fn warning(&self) -> Option<String> {
-        let lacks_port = self.url.written.iter().any(|host| host.port.is_none())
+        let lacks_port = self.url.written_hosts.iter().any(|host| host.port.is_none())
             && self.options.get("port").or(self.options.get(SOCKET)).is_none();
         // The `mysql` program takes this name for its socket, but drivers with URLs don't.
-        let is_local = self.url.written.iter().any(|host| host.name == "localhost");
-        let port = self.filed_or("port", "MYSQL_TCP_PORT");
-        if lacks_port && is_local && port.is_none() && self.filed_or("socket", "MYSQL_UNIX_PORT").is_some() {
+        let is_local = self.url.written_hosts.iter().any(|host| host.name == "localhost");
+        let port = self.in_my_cnf_or_variable("port", "MYSQL_TCP_PORT");
+        if lacks_port
+            && is_local
+            && port.is_none()
+            && self.in_my_cnf_or_variable("socket", "MYSQL_UNIX_PORT").is_some()
+        {
             return Some(NOT_THE_SOCKET.into());
         }
         let port = port.filter(|port| options::is_fixed(self.url) && lacks_port && port != "3306")?;
-        let source = match self.filed("port") {
+        let source = match self.in_my_cnf("port") {
             Some(_) => format!("port={port} in ~/.my.cnf"),
             None => format!("MYSQL_TCP_PORT={port}"),
         };
         let form = format!("HOST:{port} or HOST:3306 for each host");
-        Some(not_obeyed(&source, "at port 3306", &form))
+        Some(ignored_setting_warning(&source, "at port 3306", &form))
     }
 
     fn login_max(&self) -> Result<Duration, MysqlUrlError> {
@@ -151,11 +164,11 @@ impl Sources<'_> {
 
     /// An option for TLS, from the URL or from the file.
     fn for_tls(&self, names: &str, key: &str) -> Option<String> {
-        let filed = || self.filed(key).filter(|_| !self.is_original);
+        let filed = || self.in_my_cnf(key).filter(|_| !self.is_legacy_url);
         self.options.get(names).map(str::to_owned).or_else(filed)
     }
 
-    fn tls(&self) -> Result<Tls, MysqlUrlError> {
+    fn tls(&self) -> Result<DatabaseTls, MysqlUrlError> {
         let file = |names, key| self.for_tls(names, key).map(password::named_file);
         let authorities = file("sslca sslrootcert serversslcert", "ssl-ca");
         let (authorities, pair) = match (file("sslcert", "ssl-cert"), file("sslkey", "ssl-key")) {
@@ -166,26 +179,28 @@ impl Sources<'_> {
             _ => return Err(MysqlUrlError::HalfPair),
         };
         let mode = match self.mode(authorities.is_some())? {
-            Some(mode) if mode >= Mode::Require && self.is_original => Mode::VerifyFull,
+            Some(mode) if mode >= DatabaseTlsMode::Require && self.is_legacy_url => {
+                DatabaseTlsMode::VerifyFull
+            }
             Some(mode) => mode,
-            None if self.is_original => Mode::Allow,
-            None if authorities.is_some() => Mode::VerifyCa,
-            None => Mode::Prefer,
+            None if self.is_legacy_url => DatabaseTlsMode::Allow,
+            None if authorities.is_some() => DatabaseTlsMode::VerifyCa,
+            None => DatabaseTlsMode::Prefer,
         };
-        let used = authorities.iter().filter(|_| mode >= Mode::VerifyCa);
+        let used = authorities.iter().filter(|_| mode >= DatabaseTlsMode::VerifyCa);
         for path in used.chain(pair.iter().flat_map(|(certificate, key)| [certificate, key])) {
             std::fs::File::open(path).map_err(|error| MysqlUrlError::TlsFile {
                 path: path.clone(),
                 error,
             })?;
         }
-        Ok(Tls::new(mode, authorities, pair))
+        Ok(DatabaseTls::new(mode, authorities, pair))
     }
 
-    fn mode(&self, has_authorities: bool) -> Result<Option<Mode>, MysqlUrlError> {
+    fn mode(&self, has_authorities: bool) -> Result<Option<DatabaseTlsMode>, MysqlUrlError> {
         let is = |names, value| Ok::<_, MysqlUrlError>(self.options.flag(names)? == Some(value));
         self.options
-            .demand("sslaccept", "strict acceptinvalidcerts", MysqlUrlError::SslAccept)?;
+            .require_one_of("sslaccept", "strict acceptinvalidcerts", MysqlUrlError::SslAccept)?;
         let accept = self.options.get("sslaccept");
         let said = self.options.get("sslmode").or(self.options.get("ssl tls"));
         let said = said
@@ -194,33 +209,49 @@ impl Sources<'_> {
         let is_unchecked = is("trustservercertificate", true)? || accept == Some("accept_invalid_certs");
         let mode = match said {
             Some(word) => Some(mode_of(&word)?),
-            None if is("usessl", false)? || is("ssldisabled", true)? => return Ok(Some(Mode::Disable)),
+            None if is("usessl", false)? || is("ssldisabled", true)? => {
+                return Ok(Some(DatabaseTlsMode::Disable));
+            }
             // MariaDB's driver checks all by default, and MySQL's nothing.
-            None if is("usessl", true)? && self.url.scheme == "jdbc:mariadb" => Some(Mode::VerifyFull),
-            None if is("usessl", true)? || is("requiressl", true)? || is_unchecked => Some(Mode::Require),
+            None if is("usessl", true)? && self.url.scheme == "jdbc:mariadb" => {
+                Some(DatabaseTlsMode::VerifyFull)
+            }
+            None if is("usessl", true)? || is("requiressl", true)? || is_unchecked => {
+                Some(DatabaseTlsMode::Require)
+            }
             None => None,
         };
         Ok(match mode {
-            Some(Mode::Disable) => mode,
-            Some(mode) if mode >= Mode::Require && is_unchecked => Some(Mode::Require),
-            _ if is(CHECKS_NAME, true)? || accept == Some("strict") => Some(Mode::VerifyFull),
-            Some(Mode::VerifyFull) if is(CHECKS_NAME, false)? && has_authorities => Some(Mode::VerifyCa),
-            _ if is("sslverifycert verifyservercertificate", true)? => mode.max(Some(Mode::VerifyCa)),
-            Some(Mode::Require) if has_authorities => Some(Mode::VerifyCa),
+            Some(DatabaseTlsMode::Disable) => mode,
+            Some(mode) if mode >= DatabaseTlsMode::Require && is_unchecked => Some(DatabaseTlsMode::Require),
+            _ if is(CHECKS_NAME, true)? || accept == Some("strict") => Some(DatabaseTlsMode::VerifyFull),
+            Some(DatabaseTlsMode::VerifyFull) if is(CHECKS_NAME, false)? && has_authorities => {
+                Some(DatabaseTlsMode::VerifyCa)
+            }
+            _ if is("sslverifycert verifyservercertificate", true)? => {
+                mode.max(Some(DatabaseTlsMode::VerifyCa))
+            }
+            Some(DatabaseTlsMode::Require) if has_authorities => Some(DatabaseTlsMode::VerifyCa),
             _ => mode,
         })
     }
 }
 
-fn mode_of(word: &str) -> Result<Mode, MysqlUrlError> {
+fn mode_of(word: &str) -> Result<DatabaseTlsMode, MysqlUrlError> {
     // mysql2 takes JSON.
     let as_flag = match &*word.replace([' ', '"'], "") {
-        "{rejectUnauthorized:false}" => return Ok(Mode::Require),
+        "{rejectUnauthorized:false}" => return Ok(DatabaseTlsMode::Require),
         "{rejectUnauthorized:true}" | "{}" => Some(true),
         word => flag(word),
     };
-    let mode = as_flag.map(|is_on| if is_on { Mode::VerifyFull } else { Mode::Disable });
-    let mode = mode.or_else(|| Mode::read(word));
+    let mode = as_flag.map(|is_on| {
+        if is_on {
+            DatabaseTlsMode::VerifyFull
+        } else {
+            DatabaseTlsMode::Disable
+        }
+    });
+    let mode = mode.or_else(|| DatabaseTlsMode::read(word));
     // The JSON may have a key in it.
     let shown = if word.starts_with('{') { "{…}" } else { word };
     mode.ok_or_else(|| MysqlUrlError::UnknownMode {
@@ -229,12 +260,12 @@ fn mode_of(word: &str) -> Result<Mode, MysqlUrlError> {
 }
 
 /// The options that every version knows.
-pub(super) const ORIGINAL: [&str; 2] = ["ssl-mode", "ssl-ca"];
+pub(super) const LEGACY_OPTIONS: [&str; 2] = ["ssl-mode", "ssl-ca"];
 const SOCKET: &str = "socket unixsocket socketpath localsocket";
 const SOCKETS: [&str; 2] = ["/run/mysqld/mysqld.sock", "/var/lib/mysql/mysql.sock"];
 const CHECKS_NAME: &str = "sslverifyidentity sslcheckhostname sslverifyservercert";
 
-const KNOWN: Known = Known {
+const KNOWN: KnownOptions = KnownOptions {
     used: "host port socket unixsocket socketpath localsocket database db user username password passwd \
         connecttimeout ssl tls sslmode sslca sslrootcert serversslcert sslcert sslkey sslaccept usessl requiressl \
         ssldisabled sslverifycert sslverifyidentity sslcheckhostname sslverifyservercert verifyservercertificate \

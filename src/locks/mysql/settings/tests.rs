@@ -1,10 +1,10 @@
 //! Tests of which server and checks a URL stands for.
 
-use super::{MysqlUrlError, Place, SERVICE, Settings};
+use super::{MysqlAddress, MysqlUrlError, MysqlUrlSettings, SERVICE};
 use crate::endpoint::lock_url::LockUrl;
-use crate::endpoint::tls::Mode;
+use crate::endpoint::tls::DatabaseTlsMode;
 
-fn read(text: &str, name: Option<&str>) -> Result<Settings, MysqlUrlError> {
+fn read(text: &str, name: Option<&str>) -> Result<MysqlUrlSettings, MysqlUrlError> {
     let all = [
         ("HOME", "/nonexistent"),
         ("MYSQL_TCP_PORT", "7"),
@@ -12,7 +12,7 @@ fn read(text: &str, name: Option<&str>) -> Result<Settings, MysqlUrlError> {
     ];
     let variables = |name: &str| Some(all.iter().find(|one| one.0 == name)?.1.to_owned());
     let url = LockUrl::of_lock(text, name, (SERVICE.port, SERVICE.form), &mut Vec::new())?;
-    Settings::read(&url, &variables, &mut Vec::new())
+    MysqlUrlSettings::read(&url, &variables, &mut Vec::new())
 }
 
 #[test]
@@ -25,7 +25,11 @@ fn variables_complete_only_a_url_with_a_name_apart_or_without_a_host() {
         ("mysql://me@/db?lock=x", None, ("g", 7), false),
     ] {
         let settings = read(text, name).unwrap();
-        assert_eq!(settings.places, [Place::Tcp(host.into(), port)], "{text}");
+        assert_eq!(
+            settings.addresses,
+            [MysqlAddress::Tcp(host.into(), port)],
+            "{text}"
+        );
         assert_eq!(
             settings.warning.is_some_and(|it| it.contains("MYSQL_TCP_PORT=7")),
             has_warning,
@@ -43,35 +47,44 @@ fn localhost_means_tcp_and_an_unused_socket_gets_a_warning() {
         &mut Vec::new(),
     );
     let variables = |name: &str| (name == "MYSQL_UNIX_PORT").then(|| "/a".to_owned());
-    let settings = Settings::read(&url.unwrap(), &variables, &mut Vec::new()).unwrap();
-    assert_eq!(settings.places, [Place::Tcp("localhost".into(), 3306)]);
+    let settings = MysqlUrlSettings::read(&url.unwrap(), &variables, &mut Vec::new()).unwrap();
+    assert_eq!(settings.addresses, [MysqlAddress::Tcp("localhost".into(), 3306)]);
     assert!(settings.warning.unwrap().contains("socket=PATH"));
 }
 
 #[test]
 fn each_driver_has_its_words_for_tls() {
     for (options, mode) in [
-        ("", Mode::Prefer),
-        ("useSSL=false", Mode::Disable),
-        ("useSSL=true&verifyServerCertificate=false", Mode::Require),
-        ("useSSL=true&verifyServerCertificate=true", Mode::VerifyFull),
-        ("sslMode=REQUIRED", Mode::Require),
+        ("", DatabaseTlsMode::Prefer),
+        ("useSSL=false", DatabaseTlsMode::Disable),
+        (
+            "useSSL=true&verifyServerCertificate=false",
+            DatabaseTlsMode::Require,
+        ),
+        (
+            "useSSL=true&verifyServerCertificate=true",
+            DatabaseTlsMode::VerifyFull,
+        ),
+        ("sslMode=REQUIRED", DatabaseTlsMode::Require),
         (
             "sslMode=verify-full&trustServerCertificate=false",
-            Mode::VerifyFull,
+            DatabaseTlsMode::VerifyFull,
         ),
-        ("ssl_ca=/dev/null", Mode::VerifyCa),
-        ("ssl_ca=/dev/null&ssl_check_hostname=true", Mode::VerifyFull),
-        ("tls=skip-verify", Mode::Require),
-        ("tls=true", Mode::VerifyFull),
-        ("sslaccept=strict&sslcert=/dev/null", Mode::VerifyFull),
-        ("ssl={\"rejectUnauthorized\":true}", Mode::VerifyFull),
+        ("ssl_ca=/dev/null", DatabaseTlsMode::VerifyCa),
+        (
+            "ssl_ca=/dev/null&ssl_check_hostname=true",
+            DatabaseTlsMode::VerifyFull,
+        ),
+        ("tls=skip-verify", DatabaseTlsMode::Require),
+        ("tls=true", DatabaseTlsMode::VerifyFull),
+        ("sslaccept=strict&sslcert=/dev/null", DatabaseTlsMode::VerifyFull),
+        ("ssl={\"rejectUnauthorized\":true}", DatabaseTlsMode::VerifyFull),
     ] {
         let settings = read(&format!("mysql://me@h/db?{options}"), Some("x")).unwrap();
         assert_eq!(settings.tls.mode, mode, "{options}");
     }
     let original = read("mysql://me@h/db?lock=x&ssl-mode=REQUIRED", None).unwrap();
-    assert_eq!(original.tls.mode, Mode::VerifyFull);
+    assert_eq!(original.tls.mode, DatabaseTlsMode::VerifyFull);
     for wrong in [
         "ssl-mode=maybe",
         "useSSL=maybe",

@@ -15,38 +15,38 @@ use tokio::time::sleep;
 use tokio_postgres::Client;
 use tokio_postgres::types::{ToSql, Type};
 
-use crate::locks::Trouble;
-use crate::locks::obstacle::{Obstacle, Progress};
-use crate::locks::servers::within;
+use crate::locks::LockError;
+use crate::locks::hedging::within;
 use crate::locks::sql::{NO_POOLER, TRY_MAX};
+use crate::locks::wait_reason::{AcquireProgress, WaitReason};
 
 /// False if the lock is busy and `wait` is false.
-pub(super) async fn take(
+pub(super) async fn acquire(
     client: &Client,
     key: i64,
     wait: bool,
-    progress: &Progress,
-) -> Result<bool, Trouble> {
+    progress: &AcquireProgress,
+) -> Result<bool, LockError> {
     let ticket = i32::try_from(RandomState::new().hash_one(key) >> 33).expect("31 bits fit");
-    let values: [Value<'_>; 2] = [(&key, Type::INT8), (&wait.then_some(ticket), Type::INT4)];
+    let values: [TypedParameter<'_>; 2] = [(&key, Type::INT8), (&wait.then_some(ticket), Type::INT4)];
     let found = client.query_typed_one(ARRIVE, &values).await?;
     match found.get("outcome") {
         "taken" => Ok(true),
-        "shared" => Err(Trouble::Refused(format!(
+        "shared" => Err(LockError::Refused(format!(
             "this new session holds locks already: a pooler shares it with others; {NO_POOLER}"
         ))),
         "queued" => {
-            let waiter = Waiter {
+            let waiter = PostgresWaiter {
                 client,
                 key,
                 pid: found.get("pid"),
                 ticket: (found.get("queue"), ticket),
                 ahead: found.get("ahead"),
-                free_looks: 0,
+                free_probes: 0,
             };
             waiter.wait(progress).await.map(|()| true)
         }
-        _ if wait => Err(Trouble::Away(
+        _ if wait => Err(LockError::Away(
             "another waiter has the same place in the queue".into(),
         )),
         _ => Ok(false),
@@ -54,12 +54,12 @@ pub(super) async fn take(
 }
 
 /// Whether any session has the lock.
-pub(super) async fn is_held(client: &Client, key: i64) -> Result<bool, Trouble> {
+pub(super) async fn is_held(client: &Client, key: i64) -> Result<bool, LockError> {
     let found = within(TRY_MAX, client.query_typed_one(IS_HELD, &[(&key, Type::INT8)])).await?;
     Ok(found.get(0))
 }
 
-struct Waiter<'a> {
+struct PostgresWaiter<'a> {
     client: &'a Client,
     key: i64,
     /// The server's process that has the ticket.
@@ -68,70 +68,70 @@ struct Waiter<'a> {
     /// The second keys of the earlier tickets.
     ahead: Vec<i32>,
     /// How often in a row the lock was free while the queue stood still.
-    free_looks: u32,
+    free_probes: u32,
 }
 
-type Value<'a> = (&'a (dyn ToSql + Sync), Type);
+type TypedParameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
-impl Waiter<'_> {
-    async fn wait(mut self, progress: &Progress) -> Result<(), Trouble> {
-        for turn in (1..=TURNS_PER_CONTEST).cycle() {
-            if turn == 1 {
-                self.look(progress).await?;
+impl PostgresWaiter<'_> {
+    async fn wait(mut self, progress: &AcquireProgress) -> Result<(), LockError> {
+        for poll in (1..=POLLS_PER_ROUND).cycle() {
+            if poll == 1 {
+                self.probe(progress).await?;
             }
             sleep(PAUSE).await;
-            if turn == TURNS_PER_CONTEST && self.ahead.is_empty() {
-                self.contest().await;
+            if poll == POLLS_PER_ROUND && self.ahead.is_empty() {
+                self.join_server_queue().await;
             }
-            if within(TRY_MAX, self.ask()).await? {
+            if within(TRY_MAX, self.try_lock()).await? {
                 break;
             }
         }
-        let ticket: [Value<'_>; 2] = [(&self.ticket.0, Type::INT4), (&self.ticket.1, Type::INT4)];
+        let ticket: [TypedParameter<'_>; 2] = [(&self.ticket.0, Type::INT4), (&self.ticket.1, Type::INT4)];
         self.client.query_typed_one(LEAVE, &ticket).await?;
         Ok(())
     }
 
     /// Finds out whether a holder is in the way, or only other waiters.
-    async fn look(&mut self, progress: &Progress) -> Result<(), Trouble> {
+    async fn probe(&mut self, progress: &AcquireProgress) -> Result<(), LockError> {
         if is_held(self.client, self.key).await? {
-            progress.note(Obstacle::Holder);
-            self.free_looks = 0;
+            progress.record(WaitReason::Holder);
+            self.free_probes = 0;
         } else {
-            progress.note(Obstacle::Waiter);
-            self.free_looks += 1;
+            progress.record(WaitReason::Waiter);
+            self.free_probes += 1;
         }
-        if self.free_looks >= FREE_LOOKS_MAX {
+        if self.free_probes >= FREE_PROBES_MAX {
             self.ahead.clear();
         }
         Ok(())
     }
 
     /// Whether the session has the lock now.
-    async fn ask(&mut self) -> Result<bool, Trouble> {
-        let values: [Value<'_>; 4] = [
+    async fn try_lock(&mut self) -> Result<bool, LockError> {
+        let values: [TypedParameter<'_>; 4] = [
             (&self.key, Type::INT8),
             (&self.ticket.0, Type::INT4),
             (&self.ahead, Type::INT4_ARRAY),
             (&self.pid, Type::INT4),
         ];
-        let answer = self.client.query_typed_opt(ASK, &values).await?;
-        let answer = answer.ok_or_else(|| {
-            Trouble::Refused(format!("a different session answered the waiter; {NO_POOLER}"))
+        let response = self.client.query_typed_opt(TRY_LOCK, &values).await?;
+        let response = response.ok_or_else(|| {
+            LockError::Refused(format!("a different session answered the waiter; {NO_POOLER}"))
         })?;
-        let ahead: Vec<i32> = answer.get("ahead");
+        let ahead: Vec<i32> = response.get("ahead");
         if ahead != self.ahead {
-            self.free_looks = 0;
+            self.free_probes = 0;
         }
         self.ahead = ahead;
-        Ok(answer.get("is_taken"))
+        Ok(response.get("is_taken"))
     }
 
     /// A lock that other programs share, or hand from one to the next, may never be free. Only then does the
     /// waiter join the server's own queue. It leaves before a holder that waits for its snapshot would see a
     /// deadlock. If it has got the lock, the next question takes it a second time.
-    async fn contest(&self) {
-        let Waiter { key, pid, .. } = self;
+    async fn join_server_queue(&self) {
+        let PostgresWaiter { key, pid, .. } = self;
         // The block catches the timeout, which would fill the server's log.
         let block = format!(
             "DO $$ BEGIN
@@ -152,8 +152,8 @@ impl Waiter<'_> {
 }
 
 const PAUSE: Duration = Duration::from_millis(100);
-const TURNS_PER_CONTEST: u32 = 10;
-const FREE_LOOKS_MAX: u32 = 3;
+const POLLS_PER_ROUND: u32 = 10;
+const FREE_PROBES_MAX: u32 = 3;
 
 const IS_HELD: &str = "SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND granted
     AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
@@ -172,7 +172,7 @@ const ARRIVE: &str = "WITH locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE l
         WHEN pg_try_advisory_lock(queue, $2) THEN 'queued' ELSE 'busy' END AS outcome FROM before";
 /// It doesn't read `pg_locks`, which stops all locking in the server for a moment. Another session gives no row:
 /// it could be the holder's, which would get the lock again.
-const ASK: &str = "WITH before AS MATERIALIZED (SELECT ARRAY (SELECT ticket FROM unnest($3) AS ticket
+const TRY_LOCK: &str = "WITH before AS MATERIALIZED (SELECT ARRAY (SELECT ticket FROM unnest($3) AS ticket
         WHERE NOT pg_try_advisory_xact_lock_shared($2, ticket)) AS ahead WHERE pg_backend_pid() = $4)
     SELECT ahead, CASE WHEN ahead = '{}' THEN pg_try_advisory_lock($1) ELSE false END AS is_taken FROM before";
 const LEAVE: &str = "SELECT pg_advisory_unlock($1, $2)";

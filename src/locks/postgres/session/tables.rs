@@ -4,16 +4,16 @@
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Error, SimpleQueryMessage};
 
-use super::Session;
+use super::PostgresLockSession;
 use crate::base::hex;
 use crate::clients::postgres::text_of;
-use crate::locks::Trouble;
-use crate::locks::sql::statements::{Access, Answer, StatementError};
-use crate::locks::sql::{Session as _, cure};
+use crate::locks::LockError;
+use crate::locks::sql::statements::{StatementAccess, StatementError, StatementOutput};
+use crate::locks::sql::{SqlLockSession as _, grant_hint};
 
-impl Session {
+impl PostgresLockSession {
     /// The schema comes last, because its name may have any text.
-    pub(super) fn with_words(&self, statement: &str, lock: &str) -> String {
+    pub(super) fn fill_placeholders(&self, statement: &str, lock: &str) -> String {
         let key = match lock.parse::<i64>() {
             Ok(key) => format!("'{key}'::bigint"),
             Err(_) => format!("hashtextextended({}, 0)", literal(lock)),
@@ -25,7 +25,7 @@ impl Session {
         let statement = statement
             .replace("{create_locks}", CREATE_LOCKS)
             .replace("{open_schema}", usage);
-        let filled = WORDS
+        let filled = PLACEHOLDERS
             .iter()
             .fold(statement, |text, (word, meaning)| text.replace(word, meaning));
         let prefix = self.schema.as_ref().map(|schema| format!("{schema}."));
@@ -36,34 +36,38 @@ impl Session {
     }
 
     /// One message is one transaction. So a client that is paused keeps no row locked.
-    pub(super) async fn transact(&self, statement: &str, access: Access) -> Result<Answer, Error> {
+    pub(super) async fn transact(
+        &self,
+        statement: &str,
+        access: StatementAccess,
+    ) -> Result<StatementOutput, Error> {
         let commit = match access {
-            Access::Read => None,
-            Access::Write => Some("on"),
-            Access::LocalWrite => Some("local"),
+            StatementAccess::Read => None,
+            StatementAccess::Write => Some("on"),
+            StatementAccess::LocalWrite => Some("local"),
         };
         let settings = commit.map(|commit| format!("{SETTINGS}; SET LOCAL synchronous_commit = {commit}; "));
         self.send(&(settings.unwrap_or_default() + statement)).await
     }
 
-    pub(super) async fn send(&self, text: &str) -> Result<Answer, Error> {
-        let mut answer = Answer::default();
+    pub(super) async fn send(&self, text: &str) -> Result<StatementOutput, Error> {
+        let mut response = StatementOutput::default();
         for message in self.client().simple_query(text).await? {
             match message {
                 SimpleQueryMessage::Row(row) => {
                     let values = (0..row.len()).map(|at| row.get(at).map(str::to_owned));
-                    answer.rows.push(values.collect());
+                    response.rows.push(values.collect());
                 }
-                SimpleQueryMessage::CommandComplete(changed) => answer.changed = changed,
+                SimpleQueryMessage::CommandComplete(changed) => response.changed = changed,
                 _ => {}
             }
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// The table belongs in the role's own search path, where holders with any URL find it. The application's
     /// schema is only for a role that may not make it there.
-    pub(super) async fn provide_table(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn provide_table(&mut self) -> Result<(), LockError> {
         if self.host.schema.is_some() && self.find_table().await? {
             return Ok(());
         }
@@ -78,21 +82,21 @@ impl Session {
                 return Ok(());
             }
         }
-        Err(Trouble::Refused(format!(
+        Err(LockError::Refused(format!(
             "the user may not make the table that counts the locks' holders; {}",
-            cure(self, Access::Write).await
+            grant_hint(self, StatementAccess::Write).await
         )))
     }
 
     /// Leases in two schemas would not exclude each other. So this also counts tables that the user can't read.
-    pub(super) async fn choose_only_table(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn choose_only_table(&mut self) -> Result<(), LockError> {
         let mut schemas = self.all_schemas().await?;
         if schemas.is_empty() {
             self.provide_table().await?;
             schemas = self.all_schemas().await?;
         }
         if schemas.len() > 1 {
-            return Err(Trouble::Refused(format!(
+            return Err(LockError::Refused(format!(
                 "the schemas {} each have a table fencegate_locks, so two jobs could each get a lease; keep one of \
                  these tables, or give the lease a database of its own",
                 schemas.join(" and ")
@@ -113,8 +117,8 @@ impl Session {
     pub(super) async fn run_beside_table(
         &mut self,
         statement: &str,
-        access: Access,
-    ) -> Result<Answer, StatementError> {
+        access: StatementAccess,
+    ) -> Result<StatementOutput, StatementError> {
         let names_table = ["{locks}", "{leases}", "{runs}"]
             .iter()
             .any(|word| statement.contains(word));
@@ -122,7 +126,7 @@ impl Session {
             return Err(StatementError::MissingTable);
         }
         Ok(self
-            .transact(&self.with_words(statement, self.lock()), access)
+            .transact(&self.fill_placeholders(statement, self.lock()), access)
             .await?)
     }
 
@@ -134,7 +138,7 @@ impl Session {
     /// It is no error if the user may not do that.
     async fn make_table(&self, prefix: &str) -> Result<(), Error> {
         let statement = CREATE_LOCKS.replace("{locks}", &format!("{prefix}fencegate_locks"));
-        match self.transact(&statement, Access::Write).await {
+        match self.transact(&statement, StatementAccess::Write).await {
             Err(error) if !error.code().is_some_and(|code| NOT_MADE.contains(code)) => Err(error),
             _ => Ok(()),
         }
@@ -159,7 +163,7 @@ pub(super) fn literal(text: &str) -> String {
     format!("convert_from(decode('{}', 'hex'), 'UTF8')", hex(text.as_bytes()))
 }
 
-const WORDS: [(&str, &str); 12] = [
+const PLACEHOLDERS: [(&str, &str); 12] = [
     ("{locks}", "{schema}fencegate_locks"),
     ("{leases}", "{schema}fencegate_leases"),
     ("{runs}", "{schema}fencegate_runs"),

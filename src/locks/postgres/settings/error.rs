@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use crate::endpoint::lock_url::{LockUrlError, Whose};
+use crate::endpoint::lock_url::{LockUrlError, UrlSubject};
 use crate::endpoint::options::OptionError;
-use crate::locks::sql::options::{UnknownOption, WrongPort};
-use crate::net::as_libpq::UnfitOption;
+use crate::locks::sql::options::{InvalidPortError, UnknownOptionError};
+use crate::net::as_libpq::TlsOptionError;
 
 /// No variant shows a password.
 #[derive(Debug, thiserror::Error)]
@@ -15,28 +15,28 @@ pub(crate) enum PostgresUrlError {
     #[error(transparent)]
     Option(#[from] OptionError),
     #[error("the lock's URL {0}")]
-    UnknownOption(UnknownOption),
+    UnknownOption(UnknownOptionError),
     #[error(transparent)]
-    Port(#[from] WrongPort),
+    Port(#[from] InvalidPortError),
     #[error("unix_sock must be FOLDER/.s.PGSQL.PORT")]
     SocketPath,
     #[error(transparent)]
-    Unsupported(#[from] Unsupported),
+    Unsupported(#[from] UnsupportedOptionError),
     #[error("the lock's URL lacks the user, as postgres://me@db/app?lock=nightly")]
     NoUserOfLock,
     #[error("the URL lacks the user, as postgres://me@db/app")]
     NoUserOfStore,
-    #[error("{whose} hosts, addresses and ports must be lists of the same length")]
-    UnevenLists { whose: Whose },
-    #[error("{whose} host must be a name, an IP address, or the folder of a socket")]
-    Host { whose: Whose },
+    #[error("{subject} hosts, addresses and ports must be lists of the same length")]
+    UnevenLists { subject: UrlSubject },
+    #[error("{subject} host must be a name, an IP address, or the folder of a socket")]
+    Host { subject: UrlSubject },
     #[error("{path}, service {service}: a line is not NAME=VALUE")]
     ServiceLine { path: PathBuf, service: String },
     #[error("{path}, service {service}: it {unknown}")]
     ServiceOption {
         path: PathBuf,
         service: String,
-        unknown: UnknownOption,
+        unknown: UnknownOptionError,
     },
     #[error("no service file has the service {service:?}; name the file in PGSERVICEFILE")]
     NoService { service: String },
@@ -49,12 +49,12 @@ pub(crate) enum PostgresUrlError {
     #[error("channel_binding must be disable, prefer or require")]
     ChannelBinding,
     #[error(transparent)]
-    TlsFile(#[from] UnfitOption),
+    TlsFile(#[from] TlsOptionError),
 }
 
 /// An option asks for something that a lock's session can't do.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Unsupported {
+pub(crate) enum UnsupportedOptionError {
     #[error("locks are on the primary; use target_session_attrs=primary or targetServerType=primary")]
     Standby,
     #[error("lists of revoked certificates (sslcrl, sslcrldir, PGSSLCRL) are not supported; leave them out")]

@@ -2,8 +2,8 @@
 //! service file and libpq's variables complete it.
 
 mod error;
+mod option_names;
 mod tls;
-mod words;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,19 +11,19 @@ use std::time::Duration;
 use tokio_postgres::config::ChannelBinding;
 
 pub(crate) use self::error::PostgresUrlError;
-use self::words::{ALWAYS, DEMANDS, KNOWN, UNLESS_FIXED, UNLESS_ORIGINAL};
+use self::option_names::{ALLOWED_VALUES, ALWAYS, KNOWN, UNLESS_FIXED, UNLESS_LEGACY};
 use super::SERVICE;
-use crate::base::url::Host;
-use crate::endpoint::lock_url::{LockUrl, Whose};
-use crate::endpoint::options::{Options, plain};
-use crate::endpoint::tls::Tls;
-use crate::locks::password::{self, Account};
+use crate::base::url::UrlHost;
+use crate::endpoint::lock_url::{LockUrl, UrlSubject};
+use crate::endpoint::options::{UrlOptions, normalize};
+use crate::endpoint::tls::DatabaseTls;
+use crate::locks::password::{self, OsAccount};
 use crate::locks::sql::LOGIN_MAX;
-use crate::locks::sql::options::{self, Variables, not_obeyed};
+use crate::locks::sql::options::{self, VariableLookup, ignored_setting_warning};
 
 /// It has no `Debug`, because that would show the passwords.
-pub(super) struct Settings {
-    pub(super) places: Vec<Place>,
+pub(super) struct PostgresUrlSettings {
+    pub(super) servers: Vec<PostgresAddress>,
     pub(super) user: String,
     pub(super) database: String,
     pub(super) application: String,
@@ -31,16 +31,16 @@ pub(super) struct Settings {
     pub(super) options: String,
     /// The application's schema.
     pub(super) schema: Option<String>,
-    pub(super) tls: Tls,
+    pub(super) tls: DatabaseTls,
     /// TLS begins without a question.
     pub(super) is_direct: bool,
     pub(super) binding: ChannelBinding,
     pub(super) login_max: Duration,
-    pub(super) is_original: bool,
+    pub(super) is_legacy_url: bool,
 }
 
 /// One host.
-pub(super) struct Place {
+pub(super) struct PostgresAddress {
     /// What a certificate and `.pgpass` call it.
     pub(super) name: String,
     /// `HOST:PORT`, or the path of a socket.
@@ -50,33 +50,33 @@ pub(super) struct Place {
 }
 
 /// Where the settings come from.
-struct Sources<'a> {
+struct PostgresSettingSources<'a> {
     url: &'a LockUrl,
-    options: Options,
-    variables: Variables<'a>,
+    options: UrlOptions,
+    variables: VariableLookup<'a>,
     is_fixed: bool,
-    is_original: bool,
+    is_legacy_url: bool,
 }
 
-impl Settings {
+impl PostgresUrlSettings {
     pub(super) fn read(
         url: &LockUrl,
-        variables: Variables<'_>,
+        variables: VariableLookup<'_>,
         warnings: &mut Vec<String>,
-    ) -> Result<Settings, PostgresUrlError> {
-        let sources = Sources::gather(url, variables)?;
+    ) -> Result<PostgresUrlSettings, PostgresUrlError> {
+        let sources = PostgresSettingSources::gather(url, variables)?;
         sources.refuse_what_is_impossible()?;
         let options = &sources.options;
         let user = sources.user()?;
         let database = options.get("dbname").unwrap_or(&user).to_owned();
-        let mut places = sources.places()?;
-        sources.warn_of_unobeyed(&database, warnings);
-        sources.find_passwords(&mut places, [&database, &user], warnings);
+        let mut servers = sources.servers()?;
+        sources.warn_of_ignored_variables(&database, warnings);
+        sources.find_passwords(&mut servers, [&database, &user], warnings);
         let (for_server, search_path) = without_search_path(options.get("options").unwrap_or_default());
         let search_path = options.get("currentschema searchpath").or(search_path.as_deref());
         let application = options.get("applicationname");
         let limit = options.limit("connecttimeout logintimeout", Duration::from_secs(1))?;
-        Ok(Settings {
+        Ok(PostgresUrlSettings {
             application: application.unwrap_or("fencegate hold").to_owned(),
             options: for_server,
             schema: options
@@ -87,19 +87,22 @@ impl Settings {
             is_direct: options.get("sslnegotiation") == Some("direct"),
             binding: sources.binding()?,
             login_max: limit.unwrap_or(LOGIN_MAX),
-            is_original: sources.is_original,
-            places,
+            is_legacy_url: sources.is_legacy_url,
+            servers,
             user,
             database,
         })
     }
 }
 
-impl<'a> Sources<'a> {
+impl<'a> PostgresSettingSources<'a> {
     /// As in libpq, an option goes before the rest of the URL, then comes the service file, then a variable.
-    fn gather(url: &'a LockUrl, variables: Variables<'a>) -> Result<Sources<'a>, PostgresUrlError> {
+    fn gather(
+        url: &'a LockUrl,
+        variables: VariableLookup<'a>,
+    ) -> Result<PostgresSettingSources<'a>, PostgresUrlError> {
         let is_fixed = options::is_fixed(url);
-        let is_original = options::is_original(url, &["postgres", "postgresql"], ORIGINAL);
+        let is_legacy_url = options::is_legacy_url(url, &["postgres", "postgresql"], LEGACY_OPTIONS);
         let mut options = KNOWN
             .read(&url.options)
             .map_err(PostgresUrlError::UnknownOption)?;
@@ -108,66 +111,66 @@ impl<'a> Sources<'a> {
             let (folder, port) = socket
                 .rsplit_once("/.s.PGSQL.")
                 .ok_or(PostgresUrlError::SocketPath)?;
-            options.complete("host", Some(folder.to_owned()));
-            options.complete("port", Some(port.to_owned()));
+            options.set_default("host", Some(folder.to_owned()));
+            options.set_default("port", Some(port.to_owned()));
         }
         let (hosts, ports) = hosts_and_ports(url, &options);
-        options.complete("host", Some(hosts));
-        options.complete("port", Some(ports));
-        options.complete("user", url.user.clone());
-        options.complete("dbname", options.get("database").map(str::to_owned));
-        options.complete("dbname", Some(url.database.clone()));
-        options.complete("service", variables("PGSERVICE").filter(|_| !is_fixed));
+        options.set_default("host", Some(hosts));
+        options.set_default("port", Some(ports));
+        options.set_default("user", url.user.clone());
+        options.set_default("dbname", options.get("database").map(str::to_owned));
+        options.set_default("dbname", Some(url.database.clone()));
+        options.set_default("service", variables("PGSERVICE").filter(|_| !is_fixed));
         if let Some(service) = options.get("service") {
             for filed in in_service_file(service, variables)?.0 {
-                options.complete(&filed.name, Some(filed.value));
+                options.set_default(&filed.name, Some(filed.value));
             }
         }
         let obeyed = [
             (true, &ALWAYS[..]),
-            (!is_original, &UNLESS_ORIGINAL),
+            (!is_legacy_url, &UNLESS_LEGACY),
             (!is_fixed, &UNLESS_FIXED),
         ];
         for (option, name) in obeyed.iter().filter(|(is, _)| *is).flat_map(|(_, all)| *all) {
-            options.complete(option, variables(name));
+            options.set_default(option, variables(name));
         }
-        Ok(Sources {
+        Ok(PostgresSettingSources {
             url,
             options,
             variables,
             is_fixed,
-            is_original,
+            is_legacy_url,
         })
     }
 
     fn refuse_what_is_impossible(&self) -> Result<(), PostgresUrlError> {
-        DEMANDS
+        ALLOWED_VALUES
             .into_iter()
-            .try_for_each(|(name, right, why)| self.options.demand(name, right, why.into()))
+            .try_for_each(|(name, right, why)| self.options.require_one_of(name, right, why.into()))
     }
 
     fn user(&self) -> Result<String, PostgresUrlError> {
         let said = (self.variables)("USER");
-        let own = || Some(Account::own()?.name);
+        let own = || Some(OsAccount::own()?.name);
         let user = match self.options.get("user") {
             Some(user) => Some(user.to_owned()),
             // Without a database in the URL, the user's name says where the lock is.
             None if self.is_fixed => said.or_else(own),
             None => own().or(said),
         };
-        user.ok_or(match self.url.whose() {
-            Whose::Lock => PostgresUrlError::NoUserOfLock,
-            Whose::Store => PostgresUrlError::NoUserOfStore,
+        user.ok_or(match self.url.subject() {
+            UrlSubject::Lock => PostgresUrlError::NoUserOfLock,
+            UrlSubject::Store => PostgresUrlError::NoUserOfStore,
         })
     }
 
-    fn places(&self) -> Result<Vec<Place>, PostgresUrlError> {
+    fn servers(&self) -> Result<Vec<PostgresAddress>, PostgresUrlError> {
         let list = |name| {
             self.options
                 .get(name)
                 .map_or(Vec::new(), |all| all.split(',').collect())
         };
-        let whose = self.url.whose();
+        let subject = self.url.subject();
         let addresses = list("hostaddr");
         let ports = list("port");
         // SQLAlchemy repeats the option for each host.
@@ -176,15 +179,15 @@ impl<'a> Sources<'a> {
         let count = hosts.len().max(addresses.len()).max(1);
         let fits = |length: usize| length == 0 || length == count;
         if !fits(hosts.len()) || !fits(addresses.len()) || !(fits(ports.len()) || ports.len() == 1) {
-            return Err(PostgresUrlError::UnevenLists { whose });
+            return Err(PostgresUrlError::UnevenLists { subject });
         }
         let nth = |all: &[&str], at: usize| all.get(at).copied().unwrap_or_default().to_owned();
         let port = |at| nth(&ports, if ports.len() == 1 { 0 } else { at });
-        let place = |at| Place::new(&nth(&hosts, at), &nth(&addresses, at), &port(at), whose);
-        (0..count).map(place).collect()
+        let server = |at| PostgresAddress::new(&nth(&hosts, at), &nth(&addresses, at), &port(at), subject);
+        (0..count).map(server).collect()
     }
 
-    fn warn_of_unobeyed(&self, database: &str, warnings: &mut Vec<String>) {
+    fn warn_of_ignored_variables(&self, database: &str, warnings: &mut Vec<String>) {
         let set = |name| (self.variables)(name);
         let lacks_port = self
             .options
@@ -192,7 +195,11 @@ impl<'a> Sources<'a> {
             .is_none_or(|all| all.split(',').any(str::is_empty));
         if let Some(port) = set("PGPORT").filter(|port| lacks_port && port != "5432") {
             let form = format!("HOST:{port} or HOST:5432 for each host");
-            warnings.push(not_obeyed(&format!("PGPORT={port}"), "at port 5432", &form));
+            warnings.push(ignored_setting_warning(
+                &format!("PGPORT={port}"),
+                "at port 5432",
+                &form,
+            ));
         }
         if !self.is_fixed {
             return;
@@ -201,15 +208,19 @@ impl<'a> Sources<'a> {
         if let Some(other) = set("PGDATABASE").filter(|other| lacks("dbname") && other != database) {
             let source = format!("PGDATABASE={other}");
             let instead = format!("in the database {database}");
-            warnings.push(not_obeyed(&source, &instead, "HOST/DATABASE"));
+            warnings.push(ignored_setting_warning(&source, &instead, "HOST/DATABASE"));
         }
         if set("PGHOSTADDR")
             .is_some_and(|address| lacks("hostaddr") && self.options.get("host") != Some(&address))
         {
-            warnings.push(not_obeyed("PGHOSTADDR", "on the URL's host", "hostaddr=ADDRESS"));
+            warnings.push(ignored_setting_warning(
+                "PGHOSTADDR",
+                "on the URL's host",
+                "hostaddr=ADDRESS",
+            ));
         }
         if set("PGSERVICE").is_some() && lacks("service") && (lacks_port || lacks("dbname")) {
-            warnings.push(not_obeyed(
+            warnings.push(ignored_setting_warning(
                 "PGSERVICE",
                 "where the URL says",
                 "HOST:PORT/DATABASE",
@@ -217,7 +228,12 @@ impl<'a> Sources<'a> {
         }
     }
 
-    fn find_passwords(&self, places: &mut [Place], [database, user]: [&str; 2], warnings: &mut Vec<String>) {
+    fn find_passwords(
+        &self,
+        servers: &mut [PostgresAddress],
+        [database, user]: [&str; 2],
+        warnings: &mut Vec<String>,
+    ) {
         let known = self
             .url
             .password()
@@ -226,25 +242,30 @@ impl<'a> Sources<'a> {
         let path = path.unwrap_or_else(|| password::at_home(".pgpass", self.variables));
         let file = known
             .is_none()
-            .then(|| password::private(&path, warnings))
+            .then(|| password::read_private(&path, warnings))
             .flatten();
-        for place in places {
-            let port = place.port.to_string();
+        for server in servers {
+            let port = server.port.to_string();
             let filed = |host: &str| password::in_pgpass(file.as_deref()?, [host, &port, database, user]);
-            let is_usual_socket = SOCKET_FOLDERS.contains(&&*place.name);
+            let is_usual_socket = SOCKET_FOLDERS.contains(&&*server.name);
             let for_usual_socket = || filed("localhost").filter(|_| is_usual_socket);
-            place.password = known
+            server.password = known
                 .clone()
                 .or_else(for_usual_socket)
-                .or_else(|| filed(&place.name));
+                .or_else(|| filed(&server.name));
         }
     }
 }
 
-impl Place {
+impl PostgresAddress {
     /// Host, address and port may be empty.
-    fn new(host: &str, address: &str, port: &str, whose: Whose) -> Result<Place, PostgresUrlError> {
-        let wrong = || PostgresUrlError::Host { whose };
+    fn new(
+        host: &str,
+        address: &str,
+        port: &str,
+        subject: UrlSubject,
+    ) -> Result<PostgresAddress, PostgresUrlError> {
+        let wrong = || PostgresUrlError::Host { subject };
         let usual = Some(port).filter(|port| !port.is_empty());
         let usual = usual.map_or(Ok(SERVICE.port), options::port)?;
         let host = match (host, address) {
@@ -255,13 +276,13 @@ impl Place {
         let (name, port) = match host.starts_with('/') {
             true => (host.to_owned(), usual),
             // SQLAlchemy writes `host=NAME:PORT`.
-            false => Host::read(host)
+            false => UrlHost::read(host)
                 .map(|host| (host.name, host.port.unwrap_or(usual)))
                 .ok_or_else(wrong)?,
         };
         let address = match address {
             "" if name.starts_with('/') => format!("{}/.s.PGSQL.{port}", name.trim_end_matches('/')),
-            "" => Host {
+            "" => UrlHost {
                 name: name.clone(),
                 port: None,
             }
@@ -269,7 +290,7 @@ impl Place {
             address => std::net::SocketAddr::new(address.parse().map_err(|_| wrong())?, port).to_string(),
         };
         let password = None;
-        Ok(Place {
+        Ok(PostgresAddress {
             name,
             address,
             port,
@@ -279,11 +300,11 @@ impl Place {
 }
 
 /// The hosts before the URL's path, as the options `host` and `port` would have them.
-fn hosts_and_ports(url: &LockUrl, options: &Options) -> (String, String) {
-    let name = |host: &Host| options::socket_in(&host.name).unwrap_or_else(|| host.name.clone());
-    let port = |host: &Host| host.port.map(|port| port.to_string()).unwrap_or_default();
-    let hosts: Vec<String> = url.written.iter().map(name).collect();
-    let mut ports: Vec<String> = url.written.iter().map(port).collect();
+fn hosts_and_ports(url: &LockUrl, options: &UrlOptions) -> (String, String) {
+    let name = |host: &UrlHost| options::socket_in(&host.name).unwrap_or_else(|| host.name.clone());
+    let port = |host: &UrlHost| host.port.map(|port| port.to_string()).unwrap_or_default();
+    let hosts: Vec<String> = url.written_hosts.iter().map(name).collect();
+    let mut ports: Vec<String> = url.written_hosts.iter().map(port).collect();
     if options.get("host").is_some() && ports.iter().all(String::is_empty) {
         ports.clear();
     }
@@ -304,7 +325,7 @@ pub(crate) fn is_direct_service(service: &str) -> bool {
 }
 
 /// The options of a service in the first of libpq's service files that has it.
-fn in_service_file(service: &str, variables: Variables<'_>) -> Result<Options, PostgresUrlError> {
+fn in_service_file(service: &str, variables: VariableLookup<'_>) -> Result<UrlOptions, PostgresUrlError> {
     let own = variables("PGSERVICEFILE").map(PathBuf::from);
     let own = own.unwrap_or_else(|| password::at_home(".pg_service.conf", variables));
     let folder = variables("PGSYSCONFDIR").unwrap_or_else(|| "/etc/postgresql-common".into());
@@ -352,7 +373,7 @@ fn without_search_path(options: &str) -> (String, Option<String>) {
             .or(word.strip_prefix("-c"))
             .unwrap_or(word);
         match setting.split_once('=') {
-            Some((name, value)) if plain(name) == "searchpath" => {
+            Some((name, value)) if normalize(name) == "searchpath" => {
                 kept.pop_if(|last| *last == "-c");
                 path = Some(value.replace('\0', " "));
             }
@@ -372,7 +393,7 @@ fn first_schema(search_path: &str) -> Option<String> {
 }
 
 /// The options that every version knows.
-pub(super) const ORIGINAL: [&str; 2] = ["sslmode", "sslrootcert"];
+pub(super) const LEGACY_OPTIONS: [&str; 2] = ["sslmode", "sslrootcert"];
 const SOCKET_FOLDERS: [&str; 3] = ["/var/run/postgresql", "/run/postgresql", "/tmp"];
 
 #[cfg(test)]

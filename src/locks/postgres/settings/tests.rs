@@ -1,11 +1,15 @@
 //! Tests of which server, database and checks a URL stands for.
 
-use super::{PostgresUrlError, SERVICE, Settings, without_search_path};
+use super::{PostgresUrlError, PostgresUrlSettings, SERVICE, without_search_path};
 use crate::endpoint::lock_url::LockUrl;
-use crate::endpoint::tls::Mode;
+use crate::endpoint::tls::DatabaseTlsMode;
 
 /// The settings and the warnings, with variables such as `PGPORT=1 PGUSER=me`.
-fn read(text: &str, name: Option<&str>, variables: &str) -> Result<(Settings, String), PostgresUrlError> {
+fn read(
+    text: &str,
+    name: Option<&str>,
+    variables: &str,
+) -> Result<(PostgresUrlSettings, String), PostgresUrlError> {
     let all = format!("{variables} HOME=/nonexistent");
     let variables = |name: &str| {
         all.split(' ')
@@ -14,13 +18,13 @@ fn read(text: &str, name: Option<&str>, variables: &str) -> Result<(Settings, St
     let mut warnings = Vec::new();
     let url = LockUrl::of_lock(text, name, (SERVICE.port, SERVICE.form), &mut warnings)?;
     Ok((
-        Settings::read(&url, &variables, &mut warnings)?,
+        PostgresUrlSettings::read(&url, &variables, &mut warnings)?,
         warnings.join("\n"),
     ))
 }
 
-fn place(settings: &Settings) -> String {
-    let all: Vec<&str> = settings.places.iter().map(|place| &*place.address).collect();
+fn place(settings: &PostgresUrlSettings) -> String {
+    let all: Vec<&str> = settings.servers.iter().map(|place| &*place.address).collect();
     format!("{} {}", all.join(","), settings.database)
 }
 
@@ -96,11 +100,27 @@ fn other_urls_are_completed_as_libpq_does_it() {
 #[test]
 fn a_url_that_every_version_accepts_checks_the_whole_certificate() {
     for (options, original, as_libpq) in [
-        ("", Mode::Prefer, Mode::Prefer),
-        ("sslmode=require", Mode::VerifyFull, Mode::Require),
-        ("sslmode=require&sslrootcert=ca", Mode::VerifyFull, Mode::VerifyCa),
-        ("sslmode=verify-ca", Mode::VerifyFull, Mode::VerifyFull),
-        ("sslrootcert=system", Mode::Prefer, Mode::VerifyFull),
+        ("", DatabaseTlsMode::Prefer, DatabaseTlsMode::Prefer),
+        (
+            "sslmode=require",
+            DatabaseTlsMode::VerifyFull,
+            DatabaseTlsMode::Require,
+        ),
+        (
+            "sslmode=require&sslrootcert=ca",
+            DatabaseTlsMode::VerifyFull,
+            DatabaseTlsMode::VerifyCa,
+        ),
+        (
+            "sslmode=verify-ca",
+            DatabaseTlsMode::VerifyFull,
+            DatabaseTlsMode::VerifyFull,
+        ),
+        (
+            "sslrootcert=system",
+            DatabaseTlsMode::Prefer,
+            DatabaseTlsMode::VerifyFull,
+        ),
     ] {
         let mode = |more, name| {
             read(&format!("postgres://me@h/db?{options}{more}"), name, "")
@@ -120,7 +140,7 @@ fn a_url_that_every_version_accepts_checks_the_whole_certificate() {
         Some("x"),
         "PGSSLMODE=disable",
     );
-    assert_eq!(java.unwrap().0.tls.mode, Mode::VerifyFull);
+    assert_eq!(java.unwrap().0.tls.mode, DatabaseTlsMode::VerifyFull);
 }
 
 #[test]

@@ -4,17 +4,17 @@ use std::path::PathBuf;
 
 use tokio_postgres::config::ChannelBinding;
 
-use super::{PostgresUrlError, Sources};
-use crate::endpoint::options::{flag, plain};
-use crate::endpoint::tls::{Mode, Tls};
+use super::{PostgresSettingSources, PostgresUrlError};
+use crate::endpoint::options::{flag, normalize};
+use crate::endpoint::tls::{DatabaseTls, DatabaseTlsMode};
 use crate::locks::password;
 use crate::net::as_libpq;
 
-impl Sources<'_> {
-    pub(super) fn tls(&self, warnings: &mut Vec<String>) -> Result<Tls, PostgresUrlError> {
+impl PostgresSettingSources<'_> {
+    pub(super) fn tls(&self, warnings: &mut Vec<String>) -> Result<DatabaseTls, PostgresUrlError> {
         let root = self.options.get("sslrootcert");
         let is_system = root == Some("system") || self.has_factory("DefaultJavaSSLFactory");
-        let usual = || self.usual_file("root.crt").filter(|_| !self.is_original);
+        let usual = || self.usual_file("root.crt").filter(|_| !self.is_legacy_url);
         let authorities = root
             .map(password::named_file)
             .or_else(usual)
@@ -24,34 +24,36 @@ impl Sources<'_> {
             || self.options.get("sslaccept") == Some("accept_invalid_certs");
         let is_strict = is_system || self.options.get("sslaccept") == Some("strict");
         let mode = match self.mode()? {
-            Some(mode) if mode >= Mode::Require && is_unchecked => Mode::Require,
-            Some(mode) if mode >= Mode::Require && (is_strict || self.is_original) => Mode::VerifyFull,
-            Some(Mode::Require) if authorities.is_some() => Mode::VerifyCa,
-            None if is_strict && !self.is_original => Mode::VerifyFull,
-            mode => mode.unwrap_or(Mode::Prefer),
+            Some(mode) if mode >= DatabaseTlsMode::Require && is_unchecked => DatabaseTlsMode::Require,
+            Some(mode) if mode >= DatabaseTlsMode::Require && (is_strict || self.is_legacy_url) => {
+                DatabaseTlsMode::VerifyFull
+            }
+            Some(DatabaseTlsMode::Require) if authorities.is_some() => DatabaseTlsMode::VerifyCa,
+            None if is_strict && !self.is_legacy_url => DatabaseTlsMode::VerifyFull,
+            mode => mode.unwrap_or(DatabaseTlsMode::Prefer),
         };
-        if mode < Mode::Require && self.options.get("sslnegotiation") == Some("direct") {
+        if mode < DatabaseTlsMode::Require && self.options.get("sslnegotiation") == Some("direct") {
             return Err(PostgresUrlError::DirectWithoutTls);
         }
-        let pair = if mode == Mode::Disable {
+        let pair = if mode == DatabaseTlsMode::Disable {
             None
         } else {
             self.pair(warnings)?
         };
-        Ok(Tls::new(mode, authorities, pair))
+        Ok(DatabaseTls::new(mode, authorities, pair))
     }
 
-    fn mode(&self) -> Result<Option<Mode>, PostgresUrlError> {
+    fn mode(&self) -> Result<Option<DatabaseTlsMode>, PostgresUrlError> {
         let is_mode = self.is_in_url("sslmode") || self.options.get("ssl").is_none();
         let names = if is_mode { "sslmode" } else { "ssl" };
         let Some(word) = self.options.get(names) else {
             return Ok(None);
         };
         let mode = match flag(word).filter(|_| names == "ssl") {
-            Some(true) if self.url.scheme.starts_with("jdbc:") => Some(Mode::VerifyFull),
-            Some(true) => Some(Mode::Require),
-            Some(false) => Some(Mode::Disable),
-            None => Mode::read(word),
+            Some(true) if self.url.scheme.starts_with("jdbc:") => Some(DatabaseTlsMode::VerifyFull),
+            Some(true) => Some(DatabaseTlsMode::Require),
+            Some(false) => Some(DatabaseTlsMode::Disable),
+            None => DatabaseTlsMode::read(word),
         };
         let unknown = PostgresUrlError::UnknownMode {
             names,
@@ -89,7 +91,7 @@ impl Sources<'_> {
     }
 
     fn is_in_url(&self, option: &str) -> bool {
-        self.url.options.iter().any(|(name, _)| plain(name) == option)
+        self.url.options.iter().any(|(name, _)| normalize(name) == option)
     }
 
     fn usual_file(&self, name: &str) -> Option<PathBuf> {
@@ -105,7 +107,7 @@ impl Sources<'_> {
     pub(super) fn binding(&self) -> Result<ChannelBinding, PostgresUrlError> {
         match self.options.get("channelbinding") {
             // Binding fails behind a proxy that ends TLS, and these URLs work there.
-            None if self.is_original => Ok(ChannelBinding::Disable),
+            None if self.is_legacy_url => Ok(ChannelBinding::Disable),
             Some("disable") => Ok(ChannelBinding::Disable),
             None | Some("prefer") => Ok(ChannelBinding::Prefer),
             Some("require") => Ok(ChannelBinding::Require),

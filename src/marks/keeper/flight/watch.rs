@@ -5,34 +5,34 @@ use std::task::{Context, Poll};
 
 use smallvec::SmallVec;
 
-use super::{Cut, why_cut};
+use super::{FlightCut, why_cut};
 use crate::marks::keeper::Keeper;
 use crate::marks::keeper::active::{self, WaiterId, WaiterKind};
 use crate::marks::keeper::fence_ref::FenceRef;
 
 /// A flight's registration with its fences; see [`super::Flight::watch`].
 #[derive(Debug)]
-pub struct Watch<'k> {
+pub struct FlightWatch<'k> {
     pub(super) registrations: SmallVec<[(FenceRef<'k>, Option<WaiterId>); 1]>,
     pub(super) kind: WaiterKind,
     pub(super) keeper: Option<&'k Arc<Keeper>>,
 }
 
-impl<'k> Watch<'k> {
+impl<'k> FlightWatch<'k> {
     /// The same registration, which doesn't count as a flight.
-    pub(in crate::marks::keeper) fn uncounted(mut self) -> Watch<'k> {
+    pub(in crate::marks::keeper) fn uncounted(mut self) -> FlightWatch<'k> {
         self.kind = WaiterKind::Session;
         self
     }
 
     /// The same registration for a flight that has committed early, and that the end of a stop can still cut.
-    pub(crate) fn of_exposed(mut self) -> Watch<'k> {
+    pub(crate) fn of_exposed(mut self) -> FlightWatch<'k> {
         self.kind = WaiterKind::Exposed;
         self
     }
 
-    /// Why [`Watch::poll_shut`] was ready.
-    pub(in crate::marks::keeper) fn cut(&self) -> Cut {
+    /// Why [`FlightWatch::poll_shut`] was ready.
+    pub(in crate::marks::keeper) fn cut(&self) -> FlightCut {
         let at = self.first_shut().unwrap_or(0);
         let (fence_ref, _) = &self.registrations[at];
         why_cut(fence_ref, at)
@@ -58,17 +58,17 @@ impl<'k> Watch<'k> {
             if is_late || !fence_ref.is_open() {
                 return Poll::Ready(());
             }
-            active::open(&mut slot, fence).register(waiter, self.kind, cx.waker());
+            active::get_or_create(&mut slot, fence).register(waiter, self.kind, cx.waker());
         }
         Poll::Pending
     }
 }
 
-impl Drop for Watch<'_> {
+impl Drop for FlightWatch<'_> {
     fn drop(&mut self) {
         for (fence_ref, waiter) in self.registrations.drain(..) {
             if let Some(id) = waiter {
-                active::forget(&fence_ref.fence, id);
+                active::remove_waiter(&fence_ref.fence, id);
             }
         }
     }

@@ -3,32 +3,32 @@
 use etcd_client::{Compare, CompareOp, Txn, TxnOp};
 use tokio::runtime::Runtime;
 
-use super::cluster::{Answer as _, Cluster, keys_read};
-use super::floors::HeldFloors;
-use super::pages::{ReadError, audit_trail, next_audit, scan};
-use super::settings::Settings;
-use super::standby::{Seen, look_once, unchanged};
-use super::values::{self, IdentityValue, MarkerValue, shown_cluster};
-use super::{OpenError, all, memos, new_runtime};
+use super::cluster::{EtcdCluster, EtcdResponse as _, keys_read};
+use super::floors::StoredFloors;
+use super::pages::{EtcdReadError, audit_trail, next_audit, scan};
+use super::prefix_state::{PrefixState, read_unchecked, unchanged};
+use super::settings::EtcdLedgerSettings;
+use super::values::{self, IdentityValue, MarkerValue, format_cluster_id};
+use super::{EtcdOpenError, all, metadata, new_runtime};
 use crate::base::clock::wall_ms;
 use crate::decide::owner::settled_in;
-use crate::marks::ledger::{AuditEntry, Floors, Found, MemoEntries, NamedMarks};
+use crate::marks::ledger::{AuditEntry, Floors, MetadataEntries, NamedMarks, RunMarker};
 
 /// A prefix at one revision, read without owning it.
-pub struct Reader {
+pub struct PrefixReader {
     runtime: Runtime,
-    cluster: Cluster,
-    view: View,
+    cluster: EtcdCluster,
+    view: PrefixSummary,
     are_all_active: bool,
 }
 
 /// What a prefix holds, except the marks and the audit trail.
 #[derive(Clone, Debug)]
-pub struct View {
+pub struct PrefixSummary {
     /// The owner's name for people.
     pub owner: Option<String>,
     /// How the last run has ended; not clean while one runs. `None` if the prefix was never used.
-    pub found: Option<Found>,
+    pub found: Option<RunMarker>,
     /// The id of the cluster that answered.
     pub cluster: String,
     /// The id of the cluster that the prefix was made or adopted in.
@@ -39,7 +39,7 @@ pub struct View {
 
 /// The result of an adoption.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Adopted {
+pub struct AdoptionResult {
     /// The cluster that the prefix belongs to from now on.
     pub cluster: String,
     /// The cluster that it belonged to before, if any.
@@ -48,23 +48,23 @@ pub struct Adopted {
     pub revision: i64,
 }
 
-impl Reader {
+impl PrefixReader {
     /// Reads what the prefix holds now. All later reads are of the same revision.
     ///
     /// # Errors
-    /// [`OpenError`] if etcd doesn't answer, or holds a value that can't be read.
-    pub fn open(settings: Settings) -> Result<Reader, OpenError> {
-        let (runtime, cluster) = begin(settings)?;
-        let (seen, found) = runtime.block_on(look_at_either_mode(&cluster))?;
-        let are_all_active = seen.are_all_active();
-        let view = View {
-            owner: seen.owner,
+    /// [`EtcdOpenError`] if etcd doesn't answer, or holds a value that can't be read.
+    pub fn open(settings: EtcdLedgerSettings) -> Result<PrefixReader, EtcdOpenError> {
+        let (runtime, cluster) = connect(settings)?;
+        let (prefix_state, found) = runtime.block_on(read_in_either_mode(&cluster))?;
+        let are_all_active = prefix_state.are_all_active();
+        let view = PrefixSummary {
+            owner: prefix_state.owner,
             found,
-            cluster: shown_cluster(seen.origin.cluster),
-            made_in: seen.identity.map(|identity| identity.value.cluster),
-            revision: seen.origin.revision,
+            cluster: format_cluster_id(prefix_state.origin.cluster),
+            made_in: prefix_state.identity.map(|identity| identity.value.cluster),
+            revision: prefix_state.origin.revision,
         };
-        Ok(Reader {
+        Ok(PrefixReader {
             runtime,
             cluster,
             view,
@@ -77,9 +77,9 @@ impl Reader {
         self.are_all_active
     }
 
-    /// What [`Reader::open`] has read.
+    /// What [`PrefixReader::open`] has read.
     #[must_use]
-    pub fn view(&self) -> &View {
+    pub fn view(&self) -> &PrefixSummary {
         &self.view
     }
 
@@ -87,45 +87,45 @@ impl Reader {
     /// names.
     ///
     /// # Errors
-    /// [`OpenError`] if etcd doesn't answer, holds a value that can't be read, or has compacted the revision
+    /// [`EtcdOpenError`] if etcd doesn't answer, holds a value that can't be read, or has compacted the revision
     /// away meanwhile.
-    pub fn scan(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<NamedMarks, OpenError> {
+    pub fn scan(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<NamedMarks, EtcdOpenError> {
         let revision = self.view.revision;
         self.runtime
             .block_on(scan(&self.cluster, (prefix, after), limit, revision))
-            .map_err(OpenError::from)
+            .map_err(EtcdOpenError::from)
     }
 
     /// The memos.
-    pub(crate) fn memos(&self) -> Result<MemoEntries, OpenError> {
+    pub(crate) fn metadata_entries(&self) -> Result<MetadataEntries, EtcdOpenError> {
         self.runtime
-            .block_on(memos::all(&self.cluster, self.view.revision))
+            .block_on(metadata::all(&self.cluster, self.view.revision))
     }
 
     /// The floors.
-    pub(crate) fn floors(&self) -> Result<Floors, OpenError> {
+    pub(crate) fn floors(&self) -> Result<Floors, EtcdOpenError> {
         let held = self
             .runtime
-            .block_on(HeldFloors::read(&self.cluster, self.view.revision))?;
+            .block_on(StoredFloors::read(&self.cluster, self.view.revision))?;
         Ok(held.floors)
     }
 
     /// The latest `limit` resets, the newest first.
     ///
     /// # Errors
-    /// The same as for [`Reader::scan`].
-    pub fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, OpenError> {
+    /// The same as for [`PrefixReader::scan`].
+    pub fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, EtcdOpenError> {
         self.runtime
             .block_on(audit_trail(&self.cluster, limit, self.view.revision))
-            .map_err(OpenError::from)
+            .map_err(EtcdOpenError::from)
     }
 }
 
-impl From<ReadError> for OpenError {
-    fn from(unread: ReadError) -> OpenError {
-        match unread {
-            ReadError::Failure(failure) => failure.into(),
-            ReadError::Fatal(error) => error,
+impl From<EtcdReadError> for EtcdOpenError {
+    fn from(read_error: EtcdReadError) -> EtcdOpenError {
+        match read_error {
+            EtcdReadError::Failure(failure) => failure.into(),
+            EtcdReadError::Fatal(error) => error,
         }
     }
 }
@@ -135,31 +135,31 @@ impl From<ReadError> for OpenError {
 /// adoption go on. The next owner waits as after an unclean stop.
 ///
 /// # Errors
-/// [`OpenError`]: the prefix has an owner, it was never used, or etcd doesn't answer.
-pub fn adopt(settings: Settings, reason: &str, by: &str) -> Result<Adopted, OpenError> {
+/// [`EtcdOpenError`]: the prefix has an owner, it was never used, or etcd doesn't answer.
+pub fn adopt(settings: EtcdLedgerSettings, reason: &str, by: &str) -> Result<AdoptionResult, EtcdOpenError> {
     let settle_after = settings.settle_after.get();
-    let (runtime, cluster) = begin(settings)?;
+    let (runtime, cluster) = connect(settings)?;
     runtime.block_on(async {
         let keys = &cluster.keys;
-        let (seen, found) = look_at_either_mode(&cluster).await?;
-        if let Some(owner) = &seen.owner {
+        let (prefix_state, found) = read_in_either_mode(&cluster).await?;
+        if let Some(owner) = &prefix_state.owner {
             let what =
                 format!("{owner} owns the prefix; adopt it once that gate is stopped or has given it up");
-            return Err(OpenError::Failed(what));
+            return Err(EtcdOpenError::Failed(what));
         }
-        let Some(marker) = &seen.marker else {
-            return Err(OpenError::Failed(format!(
+        let Some(marker) = &prefix_state.marker else {
+            return Err(EtcdOpenError::Failed(format!(
                 "there is no marker at {:?}: the prefix is empty, and there is nothing to adopt. If its marks are lost, stop all \
                  gates and holders, and run `fencegate store create`",
                 keys.marker()
             )));
         };
         let now = wall_ms();
-        let before = seen.identity.as_ref().map(|identity| identity.value.clone());
+        let before = prefix_state.identity.as_ref().map(|identity| identity.value.clone());
         let from = before.as_ref().map(|identity| identity.cluster.clone());
         // Running gates know an adoption by its `earlier`, so a prefix without an identity gets one first.
-        let before = before.unwrap_or_else(|| IdentityValue::new(seen.origin.cluster, now));
-        let adopted = before.adopted(seen.origin.cluster, now);
+        let before = before.unwrap_or_else(|| IdentityValue::new(prefix_state.origin.cluster, now));
+        let adopted = before.adopted(prefix_state.origin.cluster, now);
         let unclean = settled_in(found.unwrap_or_default().settle_after.max(settle_after));
         // The copy doesn't show what the last owner of the lost history has said, so its lease counts.
         let owner_ttl = marker.value.owner_ttl().unwrap_or_default();
@@ -171,50 +171,52 @@ pub fn adopt(settings: Settings, reason: &str, by: &str) -> Result<Adopted, Open
             TxnOp::put(keys.marker(), values::json(&unclean), None),
             TxnOp::put(record.clone(), values::write_adoption(reason, by, now), None),
         ];
-        if seen.are_all_active() {
+        if prefix_state.are_all_active() {
             // The uses of the copy say nothing about the lost history. The next gate takes the prefix for one whose
             // single owner has crashed.
-            writes.extend(all::leftovers(keys));
+            writes.extend(all::delete_group_keys(keys));
         }
         let transaction = Txn::new()
             .when([
                 Compare::create_revision(keys.owner(), CompareOp::Equal, 0),
-                unchanged(keys.marker(), seen.marker.as_ref()),
-                unchanged(keys.identity(), seen.identity.as_ref()),
+                unchanged(keys.marker(), prefix_state.marker.as_ref()),
+                unchanged(keys.identity(), prefix_state.identity.as_ref()),
                 Compare::create_revision(record, CompareOp::Equal, 0),
             ])
             .and_then(writes)
             .or_else([TxnOp::get(keys.identity(), None)]);
-        let answer = cluster.transact(&transaction).await?;
+        let response = cluster.transact(&transaction).await?;
         // A transaction without an answer was sent again. If the first one has taken effect, the identity is
         // this adoption's own.
-        let identity = keys_read(&answer).next().flatten();
+        let identity = keys_read(&response).next().flatten();
         let identity = identity.and_then(|kv| values::read_identity(kv.value()).ok());
-        if !answer.succeeded() && identity.as_ref() != Some(&adopted) {
+        if !response.succeeded() && identity.as_ref() != Some(&adopted) {
             let what = "the prefix has changed meanwhile: look at it again".to_owned();
-            return Err(OpenError::Failed(what));
+            return Err(EtcdOpenError::Failed(what));
         }
-        Ok(Adopted {
+        Ok(AdoptionResult {
             cluster: adopted.cluster,
             from,
-            revision: answer.origin()?.revision,
+            revision: response.origin()?.revision,
         })
     })
 }
 
 /// What is below the prefix, and how its latest runs have ended. Gates that are all active count as its owner.
-async fn look_at_either_mode(cluster: &Cluster) -> Result<(Seen, Option<Found>), OpenError> {
-    let mut seen = look_once(cluster).await?;
-    if !seen.are_all_active() {
-        let found = seen.marker.as_ref().map(|marker| marker.value.marker());
-        return Ok((seen, found));
+async fn read_in_either_mode(
+    cluster: &EtcdCluster,
+) -> Result<(PrefixState, Option<RunMarker>), EtcdOpenError> {
+    let mut prefix_state = read_unchecked(cluster).await?;
+    if !prefix_state.are_all_active() {
+        let found = prefix_state.marker.as_ref().map(|marker| marker.value.marker());
+        return Ok((prefix_state, found));
     }
     let (running, found) = all::others_running(cluster).await?;
-    seen.owner = running.map(|names| format!("a group of active gates ({names})"));
-    Ok((seen, Some(found)))
+    prefix_state.owner = running.map(|names| format!("a group of active gates ({names})"));
+    Ok((prefix_state, Some(found)))
 }
 
-fn begin(settings: Settings) -> Result<(Runtime, Cluster), OpenError> {
+fn connect(settings: EtcdLedgerSettings) -> Result<(Runtime, EtcdCluster), EtcdOpenError> {
     settings.check()?;
-    Ok((new_runtime()?, Cluster::new(settings)))
+    Ok((new_runtime()?, EtcdCluster::new(settings)))
 }

@@ -8,17 +8,17 @@ use std::sync::Arc;
 
 use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, Txn, TxnOp};
 
-use super::OpenError;
-use super::cluster::{Cluster, Parts, keys_read};
-use super::pages::ReadError;
-use super::values::{self, FORMAT_FLOORS, IdentityValue, Keys};
+use super::EtcdOpenError;
+use super::cluster::{EtcdCluster, TxnParts, keys_read};
+use super::pages::EtcdReadError;
+use super::values::{self, FORMAT_FLOORS, IdentityValue, PrefixKeys};
 use crate::base::{Token, TokenFormat};
 use crate::decide::owner::Revision;
 use crate::marks::ledger::Floors;
 
 /// The floors as etcd holds them, as far as this process knows.
 #[derive(Debug, Default)]
-pub(super) struct HeldFloors {
+pub(super) struct StoredFloors {
     pub(super) floors: Floors,
     /// Zero if there is no such key.
     pub(super) revision: Revision,
@@ -27,7 +27,7 @@ pub(super) struct HeldFloors {
 }
 
 /// What one transaction does.
-pub(super) struct Step<'s> {
+pub(super) struct FloorsUpdate<'s> {
     /// All floors afterwards.
     pub(super) floors: &'s Floors,
     /// The marks to delete, each with the revision that it must have.
@@ -36,43 +36,52 @@ pub(super) struct Step<'s> {
     pub(super) record: Option<(u64, &'s [u8])>,
 }
 
-impl HeldFloors {
+impl StoredFloors {
     /// Reads them at this revision. Zero is the latest one.
-    pub(super) async fn read(cluster: &Cluster, revision: i64) -> Result<HeldFloors, ReadError> {
+    pub(super) async fn read(cluster: &EtcdCluster, revision: i64) -> Result<StoredFloors, EtcdReadError> {
         let keys = &cluster.keys;
         let get = |key| TxnOp::get(key, Some(GetOptions::new().with_revision(revision)));
         let reading = Txn::new().and_then([keys.identity(), keys.floors()].map(get));
-        let answer = cluster.transact(&reading).await?;
-        let mut found = keys_read(&answer);
+        let response = cluster.transact(&reading).await?;
+        let mut found = keys_read(&response);
         let identity = found
             .next()
             .flatten()
             .map(|kv| values::read_key(&kv, values::read_identity));
-        let mut held = HeldFloors {
+        let mut held = StoredFloors {
             identity: identity.transpose()?,
-            ..HeldFloors::default()
+            ..StoredFloors::default()
         };
         let must_exist = held
             .identity
             .as_ref()
             .is_some_and(|identity| identity.format == FORMAT_FLOORS);
-        held.learn(keys, found.next().flatten(), must_exist)?;
+        held.apply(keys, found.next().flatten(), must_exist)?;
         Ok(held)
     }
 
     /// Takes the key as a refused transaction has read it.
-    pub(super) fn learn_again(&mut self, keys: &Keys, found: Option<KeyValue>) -> Result<(), OpenError> {
-        self.learn(keys, found, self.revision != Revision(0))
+    pub(super) fn refresh(
+        &mut self,
+        keys: &PrefixKeys,
+        found: Option<KeyValue>,
+    ) -> Result<(), EtcdOpenError> {
+        self.apply(keys, found, self.revision != Revision(0))
     }
 
-    fn learn(&mut self, keys: &Keys, found: Option<KeyValue>, must_exist: bool) -> Result<(), OpenError> {
+    fn apply(
+        &mut self,
+        keys: &PrefixKeys,
+        found: Option<KeyValue>,
+        must_exist: bool,
+    ) -> Result<(), EtcdOpenError> {
         match found {
             Some(kv) => {
                 self.floors = values::read_key(&kv, values::read_floors)?;
                 self.revision = Revision(kv.mod_revision());
                 Ok(())
             }
-            None if must_exist => Err(OpenError::Incomplete {
+            None if must_exist => Err(EtcdOpenError::Incomplete {
                 key: keys.floors(),
                 beside: keys.identity(),
             }),
@@ -81,16 +90,16 @@ impl HeldFloors {
     }
 
     /// Whether this mark may be gone.
-    pub(super) fn cover(&self, name: &str, token: Token, format: TokenFormat) -> bool {
+    pub(super) fn covers(&self, name: &str, token: Token, format: TokenFormat) -> bool {
         self.floors
-            .over(name, format)
+            .floor_for(name, format)
             .is_some_and(|floor| floor.mark.token >= token)
     }
 
     /// The comparisons that each transaction of the owner begins with, and the reads for its refusal.
-    pub(super) fn guards(&self, keys: &Keys, tenure: Revision) -> (Vec<Compare>, Vec<TxnOp>) {
+    pub(super) fn guards(&self, keys: &PrefixKeys, term: Revision) -> (Vec<Compare>, Vec<TxnOp>) {
         let when = vec![
-            Compare::create_revision(keys.owner(), CompareOp::Equal, tenure.0),
+            Compare::create_revision(keys.owner(), CompareOp::Equal, term.0),
             Compare::mod_revision(keys.floors(), CompareOp::Equal, self.revision.0),
         ];
         (
@@ -100,7 +109,7 @@ impl HeldFloors {
     }
 
     /// What replaces the held floors with these.
-    pub(super) fn writes(&self, keys: &Keys, floors: &Floors) -> Vec<TxnOp> {
+    pub(super) fn writes(&self, keys: &PrefixKeys, floors: &Floors) -> Vec<TxnOp> {
         let mut writes = vec![TxnOp::put(keys.floors(), values::write_floors(floors), None)];
         if let Some(identity) = self.identity.clone().filter(|_| self.revision == Revision(0)) {
             let format = FORMAT_FLOORS;
@@ -111,10 +120,15 @@ impl HeldFloors {
     }
 
     /// The transaction for a step. If it is refused, it reads the keys that it has compared.
-    pub(super) fn transaction(&self, keys: &Keys, tenure: Revision, step: &Step<'_>) -> Parts {
-        let (mut when, mut otherwise) = self.guards(keys, tenure);
-        let mut then = self.writes(keys, step.floors);
-        for (name, revision) in step.marks {
+    pub(super) fn transaction(
+        &self,
+        keys: &PrefixKeys,
+        term: Revision,
+        update: &FloorsUpdate<'_>,
+    ) -> TxnParts {
+        let (mut when, mut otherwise) = self.guards(keys, term);
+        let mut then = self.writes(keys, update.floors);
+        for (name, revision) in update.marks {
             when.push(Compare::mod_revision(
                 keys.mark(name),
                 CompareOp::Equal,
@@ -123,7 +137,7 @@ impl HeldFloors {
             then.push(TxnOp::delete(keys.mark(name), None));
             otherwise.push(TxnOp::get(keys.mark(name), None));
         }
-        if let Some((sequence, record)) = step.record {
+        if let Some((sequence, record)) = update.record {
             when.push(Compare::create_revision(
                 keys.audit(sequence),
                 CompareOp::Equal,
@@ -132,7 +146,7 @@ impl HeldFloors {
             then.push(TxnOp::put(keys.audit(sequence), record, None));
             otherwise.push(TxnOp::get(keys.audit(sequence), None));
         }
-        Parts {
+        TxnParts {
             when,
             then,
             otherwise,

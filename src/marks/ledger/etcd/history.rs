@@ -9,26 +9,26 @@
 //! running instance notices it.
 
 use super::stamps::Stamp;
-use super::values::{IdentityValue, shown_cluster};
+use super::values::{IdentityValue, format_cluster_id};
 
 /// The cluster that has answered, and its revision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Origin {
+pub(super) struct ResponseOrigin {
     pub(super) cluster: u64,
     pub(super) revision: i64,
 }
 
-impl Origin {
+impl ResponseOrigin {
     /// Whether this is the known cluster at a lower revision.
-    pub(super) fn is_behind(self, known: Option<Origin>) -> bool {
+    pub(super) fn is_behind(self, known: Option<ResponseOrigin>) -> bool {
         known.is_some_and(|known| known.cluster == self.cluster && known.revision > self.revision)
     }
 }
 
 /// What is known of the history.
 #[derive(Clone, Default, Debug)]
-pub(super) struct History {
-    latest: Option<Origin>,
+pub(super) struct KnownHistory {
+    latest: Option<ResponseOrigin>,
     identity: Option<IdentityValue>,
     /// The newest known stamp. It is never newer than `latest`, so an answer that is allowed must have it.
     stamp: Option<Stamp>,
@@ -39,7 +39,7 @@ pub(super) struct History {
 
 /// Whether the prefix can be trusted.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Trust {
+pub(super) enum HistoryTrust {
     /// The prefix is the known one, or the first that this instance sees.
     Known,
     /// An operator has adopted the prefix in the cluster that answered.
@@ -48,35 +48,35 @@ pub(super) enum Trust {
     Untrusted(String),
 }
 
-impl History {
-    /// The latest known answer. Ask for it before a request is sent, for [`History::allows`].
-    pub(super) fn latest(&self) -> Option<Origin> {
+impl KnownHistory {
+    /// The latest known answer. Ask for it before a request is sent, for [`KnownHistory::allows`].
+    pub(super) fn latest(&self) -> Option<ResponseOrigin> {
         self.latest
     }
 
     /// Whether an answer can be of this history. `before` is what was known when the request was sent: a
     /// linearizable answer has no lower revision than that.
-    pub(super) fn allows(before: Option<Origin>, answer: Origin) -> Result<(), String> {
+    pub(super) fn allows(before: Option<ResponseOrigin>, response: ResponseOrigin) -> Result<(), String> {
         match before {
-            Some(known) if known.cluster != answer.cluster => Err(format!(
+            Some(known) if known.cluster != response.cluster => Err(format!(
                 "the answer came from cluster {}, but cluster {} was expected",
-                shown_cluster(answer.cluster),
-                shown_cluster(known.cluster)
+                format_cluster_id(response.cluster),
+                format_cluster_id(known.cluster)
             )),
-            Some(known) if known.revision > answer.revision => Err(format!(
+            Some(known) if known.revision > response.revision => Err(format!(
                 "it has revision {}, but revision {} was seen before: an older copy was restored",
-                answer.revision, known.revision
+                response.revision, known.revision
             )),
             Some(_) | None => Ok(()),
         }
     }
 
     /// Takes note of an answer that was allowed.
-    pub(super) fn note(&mut self, answer: Origin) {
+    pub(super) fn record_response(&mut self, response: ResponseOrigin) {
         let revision = self.latest.map_or(0, |known| known.revision);
-        self.latest = Some(Origin {
-            revision: revision.max(answer.revision),
-            ..answer
+        self.latest = Some(ResponseOrigin {
+            revision: revision.max(response.revision),
+            ..response
         });
     }
 
@@ -85,115 +85,115 @@ impl History {
         self.stamp.as_ref()
     }
 
-    /// Takes note of a stamp of this history, after [`History::note`] for its answer.
-    pub(super) fn note_stamp(&mut self, stamp: Option<Stamp>) {
+    /// Takes note of a stamp of this history, after [`KnownHistory::record_response`] for its answer.
+    pub(super) fn record_stamp(&mut self, stamp: Option<Stamp>) {
         let both = self.stamp.take().into_iter().chain(stamp);
         self.stamp = both.max_by_key(|stamp| stamp.revision);
     }
 
     /// Whether this is the known prefix in the known cluster, as it is now or as it was before an adoption.
-    pub(super) fn has_had(&self, found: &IdentityValue) -> bool {
+    pub(super) fn is_known_identity(&self, found: &IdentityValue) -> bool {
         self.identity.as_ref().is_some_and(|known| {
             known.cluster == found.cluster
                 && (known.adoption == found.adoption || known.earlier.contains(&found.adoption))
         })
     }
 
-    /// Judges the identity that came with `answer`. `allowed` says whether that answer's revision and stamps
+    /// Judges the identity that came with `response`. `allowed` says whether that answer's revision and stamps
     /// fit this history.
     pub(super) fn trust(
         &self,
         allowed: Result<(), String>,
-        answer: Origin,
+        response: ResponseOrigin,
         found: Option<&IdentityValue>,
-    ) -> Trust {
+    ) -> HistoryTrust {
         match (&self.identity, found) {
             (Some(_), None) => {
-                return Trust::Untrusted(
+                return HistoryTrust::Untrusted(
                     "the keys of the prefix are gone; stop all gates and holders, and begin anew with `fencegate store create`"
                         .to_owned(),
                 );
             }
             (_, Some(found)) if found.is_disowned() => {
-                return Trust::Untrusted(
+                return HistoryTrust::Untrusted(
                     "a gate has found that writes are missing: an older copy was restored, or keys were deleted".to_owned(),
                 );
             }
-            (_, Some(found)) if found.cluster != shown_cluster(answer.cluster) => {
-                return Trust::Untrusted(format!(
+            (_, Some(found)) if found.cluster != format_cluster_id(response.cluster) => {
+                return HistoryTrust::Untrusted(format!(
                     "the prefix belongs to cluster {}, and cluster {} answers: a copy was restored",
                     found.cluster,
-                    shown_cluster(answer.cluster)
+                    format_cluster_id(response.cluster)
                 ));
             }
             (Some(known), Some(found)) if known.earlier.contains(&found.adoption) => {
-                return Trust::Untrusted("the prefix is an older copy of the known one".to_owned());
+                return HistoryTrust::Untrusted("the prefix is an older copy of the known one".to_owned());
             }
             (Some(known), Some(found)) if known.adoption != found.adoption && found.earlier.is_empty() => {
-                return Trust::Untrusted(
+                return HistoryTrust::Untrusted(
                     "the keys of the prefix were gone, and another gate has begun it again".to_owned(),
                 );
             }
-            (Some(known), Some(found)) if known.adoption != found.adoption => return Trust::Adopted,
+            (Some(known), Some(found)) if known.adoption != found.adoption => return HistoryTrust::Adopted,
             (Some(_) | None, Some(_)) | (None, None) => {}
         }
         match allowed {
-            Err(why) => Trust::Untrusted(why),
-            Ok(()) if self.went_back => Trust::Untrusted(
+            Err(why) => HistoryTrust::Untrusted(why),
+            Ok(()) if self.went_back => HistoryTrust::Untrusted(
                 "it had answered with an older revision than the known one, and only an operator can say that nothing \
                  is missing"
                     .to_owned(),
             ),
-            Ok(()) => Trust::Known,
+            Ok(()) => HistoryTrust::Known,
         }
     }
 
     /// No member answers from the known history; the last answer was this one.
-    pub(super) fn distrust(&mut self, answer: Origin) {
-        self.went_back |= answer.is_behind(self.latest);
+    pub(super) fn distrust(&mut self, response: ResponseOrigin) {
+        self.went_back |= response.is_behind(self.latest);
     }
 
     /// An answer that was allowed has shown a key at a lower revision than before.
-    pub(super) fn note_undone(&mut self) {
+    pub(super) fn record_rollback(&mut self) {
         self.went_back = true;
     }
 
     /// Begins a new history here, because an operator has adopted the prefix.
-    pub(super) fn begin_again(&mut self, answer: Origin) {
-        *self = History {
-            latest: Some(answer),
-            ..History::default()
+    pub(super) fn restart_at(&mut self, response: ResponseOrigin) {
+        *self = KnownHistory {
+            latest: Some(response),
+            ..KnownHistory::default()
         };
     }
 
     /// Takes note of the prefix's identity.
-    pub(super) fn belongs_to(&mut self, identity: &IdentityValue) {
+    pub(super) fn set_identity(&mut self, identity: &IdentityValue) {
         self.identity = Some(identity.clone());
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{History, Origin, Trust};
+    use super::{HistoryTrust, KnownHistory, ResponseOrigin};
     use crate::marks::ledger::etcd::values::IdentityValue;
 
-    fn at(cluster: u64, revision: i64) -> Origin {
-        Origin { cluster, revision }
+    fn at(cluster: u64, revision: i64) -> ResponseOrigin {
+        ResponseOrigin { cluster, revision }
     }
 
-    fn known(origin: Origin, identity: &IdentityValue) -> History {
-        let mut history = History::default();
-        history.note(origin);
-        history.belongs_to(identity);
+    fn known(origin: ResponseOrigin, identity: &IdentityValue) -> KnownHistory {
+        let mut history = KnownHistory::default();
+        history.record_response(origin);
+        history.set_identity(identity);
         history
     }
 
     #[test]
     fn a_step_back_and_another_cluster_are_not_allowed() {
-        assert_eq!(History::allows(None, at(1, 5)), Ok(()));
-        assert_eq!(History::allows(Some(at(1, 5)), at(1, 5)), Ok(()));
-        assert!(History::allows(Some(at(1, 5)), at(1, 4)).is_err());
-        assert!(History::allows(Some(at(1, 5)), at(2, 9)).is_err());
+        assert_eq!(KnownHistory::allows(None, at(1, 5)), Ok(()));
+        assert_eq!(KnownHistory::allows(Some(at(1, 5)), at(1, 5)), Ok(()));
+        assert!(KnownHistory::allows(Some(at(1, 5)), at(1, 4)).is_err());
+        assert!(KnownHistory::allows(Some(at(1, 5)), at(2, 9)).is_err());
     }
 
     #[test]
@@ -202,23 +202,23 @@ mod tests {
         let mut history = known(at(1, 9), &made);
         // Another cluster for a while says nothing of this one.
         history.distrust(at(2, 3));
-        assert_eq!(history.trust(Ok(()), at(1, 9), Some(&made)), Trust::Known);
+        assert_eq!(history.trust(Ok(()), at(1, 9), Some(&made)), HistoryTrust::Known);
         history.distrust(at(1, 8));
-        let caught_up = History::allows(history.latest(), at(1, 20));
+        let caught_up = KnownHistory::allows(history.latest(), at(1, 20));
         assert_eq!(caught_up, Ok(()));
         assert!(matches!(
             history.trust(caught_up, at(1, 20), Some(&made)),
-            Trust::Untrusted(_)
+            HistoryTrust::Untrusted(_)
         ));
-        history.begin_again(at(1, 21));
-        assert_eq!(history.trust(Ok(()), at(1, 22), Some(&made)), Trust::Known);
+        history.restart_at(at(1, 21));
+        assert_eq!(history.trust(Ok(()), at(1, 22), Some(&made)), HistoryTrust::Known);
     }
 
     #[test]
-    fn an_answer_that_comes_late_lowers_nothing() {
-        let mut history = History::default();
-        history.note(at(1, 9));
-        history.note(at(1, 7));
+    fn a_response_that_comes_late_lowers_nothing() {
+        let mut history = KnownHistory::default();
+        history.record_response(at(1, 9));
+        history.record_response(at(1, 7));
         assert_eq!(history.latest(), Some(at(1, 9)));
     }
 
@@ -226,20 +226,26 @@ mod tests {
     fn only_a_new_adoption_in_the_cluster_that_answers_is_an_operators_word() {
         let made = IdentityValue::new(1, 0);
         let history = known(at(1, 9), &made);
-        let back = |answer| History::allows(history.latest(), answer);
-        let trust = |answer, found: &IdentityValue| history.trust(back(answer), answer, Some(found));
-        assert_eq!(trust(at(1, 9), &made), Trust::Known);
-        assert!(matches!(trust(at(1, 5), &made), Trust::Untrusted(_)));
-        assert!(matches!(trust(at(2, 10), &made), Trust::Untrusted(_)));
-        assert_eq!(trust(at(1, 6), &made.clone().adopted(1, 1)), Trust::Adopted);
-        assert_eq!(trust(at(2, 6), &made.clone().adopted(2, 1)), Trust::Adopted);
+        let back = |response| KnownHistory::allows(history.latest(), response);
+        let trust = |response, found: &IdentityValue| history.trust(back(response), response, Some(found));
+        assert_eq!(trust(at(1, 9), &made), HistoryTrust::Known);
+        assert!(matches!(trust(at(1, 5), &made), HistoryTrust::Untrusted(_)));
+        assert!(matches!(trust(at(2, 10), &made), HistoryTrust::Untrusted(_)));
+        assert_eq!(
+            trust(at(1, 6), &made.clone().adopted(1, 1)),
+            HistoryTrust::Adopted
+        );
+        assert_eq!(
+            trust(at(2, 6), &made.clone().adopted(2, 1)),
+            HistoryTrust::Adopted
+        );
         assert!(matches!(
             trust(at(2, 6), &made.clone().adopted(1, 1)),
-            Trust::Untrusted(_)
+            HistoryTrust::Untrusted(_)
         ));
         assert!(matches!(
             history.trust(Ok(()), at(1, 10), None),
-            Trust::Untrusted(_)
+            HistoryTrust::Untrusted(_)
         ));
     }
 
@@ -250,18 +256,18 @@ mod tests {
         let history = known(at(1, 9), &adopted);
         assert!(matches!(
             history.trust(Ok(()), at(1, 10), Some(&made)),
-            Trust::Untrusted(_)
+            HistoryTrust::Untrusted(_)
         ));
     }
 
     #[test]
     fn a_prefix_that_was_made_elsewhere_is_refused_also_at_the_start() {
-        let history = History::default();
+        let history = KnownHistory::default();
         let made = IdentityValue::new(1, 0);
         assert!(matches!(
             history.trust(Ok(()), at(2, 10), Some(&made)),
-            Trust::Untrusted(_)
+            HistoryTrust::Untrusted(_)
         ));
-        assert_eq!(history.trust(Ok(()), at(1, 10), None), Trust::Known);
+        assert_eq!(history.trust(Ok(()), at(1, 10), None), HistoryTrust::Known);
     }
 }

@@ -10,37 +10,40 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::all::{self, CrewState, EnterError, Entered, Service};
-use super::cluster::Cluster;
-use super::jobs::{Job, WriterExit};
-use super::leases::Leases;
-use super::lookout::until_untrusted;
-use super::one::election::{Won, stand};
+use super::all::{self, GroupState, NewRegistration, RegisterError, RegistrationTasks};
+use super::cluster::EtcdCluster;
+use super::jobs::{AgentJob, WriterExit};
+use super::leases::OwnerLeases;
+use super::one::election::{ElectionWin, campaign};
 use super::one::marker::MarkerWriter;
 use super::one::sessions;
-use super::one::writer::Writer;
-use super::pages::{ReadError, all_marks};
-use super::standby::{LookError, Seen, look};
-use super::tenure::{Renewal, Tenure};
-use super::values::Keys;
-use super::{EtcdLedger, Event, OpenError, Recorder, Role, Status, memos, version};
-use crate::base::pause::Pause;
-use crate::decide::owner::Turn;
-use crate::marks::ledger::{Found, MarksId, NamedMarks};
+use super::one::writer::OwnerWriter;
+use super::pages::{EtcdReadError, all_marks};
+use super::prefix_state::{PrefixPollError, PrefixState, poll};
+use super::restore_check::until_untrusted;
+use super::term::{LeaseRenewer, OwnerTerm};
+use super::values::PrefixKeys;
+use super::{
+    EtcdLedger, EtcdOpenError, OwnershipEvent, OwnershipRole, OwnershipStatus, RecoveryRecorder, metadata,
+    version,
+};
+use crate::base::backoff::Backoff;
+use crate::decide::owner::ValidityChange;
+use crate::marks::ledger::{MarksId, NamedMarks, RunMarker};
 
-pub(super) struct Lifecycle {
-    pub(super) cluster: Arc<Cluster>,
+pub(super) struct AgentLifecycle {
+    pub(super) cluster: Arc<EtcdCluster>,
     /// The id that the marks must have.
     pub(super) marks_id: Option<MarksId>,
-    pub(super) events: UnboundedSender<Event>,
-    pub(super) status: Arc<Mutex<Status>>,
+    pub(super) events: UnboundedSender<OwnershipEvent>,
+    pub(super) status: Arc<Mutex<OwnershipStatus>>,
     /// Only if all instances are active.
-    pub(super) crew_state: Option<Arc<CrewState>>,
+    pub(super) group_state: Option<Arc<GroupState>>,
     /// Why other instances keep this one from serving.
-    pub(super) barred: Arc<Mutex<Option<String>>>,
+    pub(super) standby_reason: Arc<Mutex<Option<String>>>,
     pub(super) on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
     pub(super) stop: watch::Receiver<bool>,
-    pub(super) leases: Leases,
+    pub(super) leases: OwnerLeases,
     /// Whether the members were asked for their versions. That happens when etcd first answers.
     pub(super) has_checked_versions: Cell<bool>,
     /// Whether this instance has read the marks once, to make sure that it can.
@@ -50,195 +53,209 @@ pub(super) struct Lifecycle {
 }
 
 /// What comes after a step.
-enum Next {
+enum NextStep {
     /// Look again after this time.
     Wait(Duration),
     /// Serve: this instance has become the owner.
-    Own(Box<Won>),
+    ServeAsOwner(Box<ElectionWin>),
     /// Serve: this instance is one of the active ones.
-    Share(Arc<CrewState>, Box<Entered>),
+    ServeInGroup(Arc<GroupState>, Box<NewRegistration>),
     /// Stop.
     End,
 }
 
-impl Lifecycle {
+impl AgentLifecycle {
     pub(super) async fn run(self) {
-        let mut failing = Pause::new(POLL, POLL_MAX);
+        let mut backoff = Backoff::new(POLL, POLL_MAX);
         let mut stop = self.stop.clone();
         loop {
             let next = tokio::select! {
-                () = stopped(&mut stop) => Next::End,
-                next = self.step(&mut failing) => next,
+                () = stopped(&mut stop) => NextStep::End,
+                next = self.step(&mut backoff) => next,
             };
             let goes_on = match next {
-                Next::Wait(wait) => sleep(wait, &mut stop).await,
-                Next::Own(won) => self.own(*won).await,
-                Next::Share(crew_state, entered) => Box::pin(self.share(&crew_state, *entered)).await,
-                Next::End => false,
+                NextStep::Wait(wait) => sleep(wait, &mut stop).await,
+                NextStep::ServeAsOwner(won) => self.serve_as_owner(*won).await,
+                NextStep::ServeInGroup(group_state, registered) => {
+                    Box::pin(self.serve_in_group(&group_state, *registered)).await
+                }
+                NextStep::End => false,
             };
             if !goes_on {
-                self.status.lock().role = Role::Closed;
+                self.status.lock().role = OwnershipRole::Closed;
                 return;
             }
         }
     }
 
     /// Looks for the owner of the prefix, and tries to become the owner if there is none.
-    async fn step(&self, failing: &mut Pause) -> Next {
-        let seen = match look(&self.cluster).await {
-            Ok(seen) => seen,
-            Err(LookError::Fatal(error)) => return self.fatal(error),
-            Err(LookError::Untrusted(why)) => {
-                self.note_distrust(Some(why));
-                return Next::Wait(failing.next());
+    async fn step(&self, backoff: &mut Backoff) -> NextStep {
+        let prefix_state = match poll(&self.cluster).await {
+            Ok(prefix_state) => prefix_state,
+            Err(PrefixPollError::Fatal(error)) => return self.fatal(error),
+            Err(PrefixPollError::Untrusted(why)) => {
+                self.set_distrust(Some(why));
+                return NextStep::Wait(backoff.next());
             }
-            Err(LookError::Unreachable(_)) => {
+            Err(PrefixPollError::Unreachable(_)) => {
                 self.status.lock().owner = None;
-                return Next::Wait(failing.next());
+                return NextStep::Wait(backoff.next());
             }
         };
-        self.note_distrust(None);
+        self.set_distrust(None);
         if !self.has_checked_versions.replace(true) {
-            for at in self.cluster.order() {
+            for at in self.cluster.members_in_order() {
                 // It ends with this thread at the latest.
                 tokio::task::spawn_local(version::check(self.cluster.clone(), at));
             }
         }
-        self.status.lock().owner.clone_from(&seen.owner);
-        if let Err(error) = check_complete(&self.cluster.keys, &seen) {
+        self.status.lock().owner.clone_from(&prefix_state.owner);
+        if let Err(error) = check_complete(&self.cluster.keys, &prefix_state) {
             return self.fatal(error);
         }
         if let Some(id) = &self.marks_id {
-            match Box::pin(memos::check_id(&self.cluster, &seen, id)).await {
+            match Box::pin(metadata::check_id(&self.cluster, &prefix_state, id)).await {
                 Ok(()) => {}
-                Err(ReadError::Fatal(error)) => return self.fatal(error),
-                Err(ReadError::Failure(failure)) => {
-                    self.cluster.unanswered(&failure);
-                    return Next::Wait(failing.next());
+                Err(EtcdReadError::Fatal(error)) => return self.fatal(error),
+                Err(EtcdReadError::Failure(failure)) => {
+                    self.cluster.record_unreachable(&failure);
+                    return NextStep::Wait(backoff.next());
                 }
             }
         }
-        if self.crew_state.is_some() || seen.are_all_active() {
-            return Box::pin(self.step_with_crew(&seen, failing)).await;
+        if self.group_state.is_some() || prefix_state.are_all_active() {
+            return Box::pin(self.step_with_group(&prefix_state, backoff)).await;
         }
-        self.bar(None);
-        if let Some(lease) = seen.lease {
-            let marker = seen.marker.as_ref().map(|marker| &marker.value);
-            self.leases.look(&self.cluster, lease, marker).await;
+        self.set_standby_reason(None);
+        if let Some(lease) = prefix_state.lease {
+            let marker = prefix_state.marker.as_ref().map(|marker| &marker.value);
+            self.leases
+                .inspect_owner_lease(&self.cluster, lease, marker)
+                .await;
             // Done now, so that an instance that can't read the marks fails at its start, and not when it is
             // needed.
             if !self.could_read.replace(true)
-                && let Ok(Err(error)) =
-                    timeout(TRIAL_MAX, all_marks(&self.cluster, seen.origin.revision, |_| ())).await
+                && let Ok(Err(error)) = timeout(
+                    TRIAL_READ_MAX,
+                    all_marks(&self.cluster, prefix_state.origin.revision, |_| ()),
+                )
+                .await
             {
                 return self.fatal(error);
             }
-            failing.reset();
-            return Next::Wait(Pause::jittered(POLL));
+            backoff.reset();
+            return NextStep::Wait(Backoff::jittered(POLL));
         }
         if self.too_slow.take() {
-            return Next::Wait(OTHERS_FIRST);
+            return NextStep::Wait(ELECTION_BACKOFF);
         }
-        match stand(&self.cluster, &seen, &self.leases).await {
+        match campaign(&self.cluster, &prefix_state, &self.leases).await {
             Ok(Some(won)) => {
-                failing.reset();
-                Next::Own(Box::new(won))
+                backoff.reset();
+                NextStep::ServeAsOwner(Box::new(won))
             }
-            Ok(None) => Next::Wait(Pause::jittered(POLL)),
+            Ok(None) => NextStep::Wait(Backoff::jittered(POLL)),
             Err(failure) => {
-                self.cluster.unanswered(&failure);
-                Next::Wait(failing.next())
+                self.cluster.record_unreachable(&failure);
+                NextStep::Wait(backoff.next())
             }
         }
     }
 
     /// The step if this instance, or the prefix, is in the mode in which all are active.
-    async fn step_with_crew(&self, seen: &Seen, failing: &mut Pause) -> Next {
-        let tried = match (&self.crew_state, seen.lease.zip(seen.owner.as_ref())) {
-            (None, _) => all::turn_back(&self.cluster, seen)
+    async fn step_with_group(&self, prefix_state: &PrefixState, backoff: &mut Backoff) -> NextStep {
+        let tried = match (
+            &self.group_state,
+            prefix_state.lease.zip(prefix_state.owner.as_ref()),
+        ) {
+            (None, _) => all::convert_to_single_owner(&self.cluster, prefix_state)
                 .await
-                .map(|()| Next::Wait(Duration::ZERO)),
+                .map(|()| NextStep::Wait(Duration::ZERO)),
             (Some(_), Some((lease, owner))) => {
-                let marker = seen.marker.as_ref().map(|marker| &marker.value);
-                self.leases.look(&self.cluster, lease, marker).await;
-                Err(EnterError::Barred(format!(
+                let marker = prefix_state.marker.as_ref().map(|marker| &marker.value);
+                self.leases
+                    .inspect_owner_lease(&self.cluster, lease, marker)
+                    .await;
+                Err(RegisterError::Blocked(format!(
                     "{owner} is active alone (store.active: one); this gate serves as soon as that one stops"
                 )))
             }
-            (Some(crew_state), None) => {
-                let entered = all::enter(&self.cluster, crew_state, seen, &self.leases).await;
-                entered.map(|entered| Next::Share(Arc::clone(crew_state), Box::new(entered)))
+            (Some(group_state), None) => {
+                let registered = all::register(&self.cluster, group_state, prefix_state, &self.leases).await;
+                registered
+                    .map(|registered| NextStep::ServeInGroup(Arc::clone(group_state), Box::new(registered)))
             }
         };
         match tried {
             Ok(next) => {
-                self.bar(None);
-                failing.reset();
+                self.set_standby_reason(None);
+                backoff.reset();
                 next
             }
-            Err(EnterError::Late) => Next::Wait(Pause::jittered(POLL / 4)),
-            Err(EnterError::Barred(why)) => {
-                self.bar(Some(why));
-                Next::Wait(Pause::jittered(POLL))
+            Err(RegisterError::Conflict) => NextStep::Wait(Backoff::jittered(POLL / 4)),
+            Err(RegisterError::Blocked(why)) => {
+                self.set_standby_reason(Some(why));
+                NextStep::Wait(Backoff::jittered(POLL))
             }
-            Err(EnterError::Failure(failure)) => {
-                self.cluster.unanswered(&failure);
-                Next::Wait(failing.next())
+            Err(RegisterError::Failure(failure)) => {
+                self.cluster.record_unreachable(&failure);
+                NextStep::Wait(backoff.next())
             }
-            Err(EnterError::Fatal(error)) => self.fatal(error),
+            Err(RegisterError::Fatal(error)) => self.fatal(error),
         }
     }
 
     /// Notes why other instances keep this one from serving. The log tells only of a change.
-    fn bar(&self, why: Option<String>) {
-        let before = std::mem::replace(&mut *self.barred.lock(), why.clone());
+    fn set_standby_reason(&self, why: Option<String>) {
+        let before = std::mem::replace(&mut *self.standby_reason.lock(), why.clone());
         if let Some(why) = why.filter(|why| Some(why) != before.as_ref()) {
             tracing::warn!(why, "this gate stands by");
         }
     }
 
     /// Serves as one of the active instances. True if the agent goes on after that.
-    async fn share(&self, crew_state: &Arc<CrewState>, entered: Entered) -> bool {
-        let floors = entered.floors.clone();
-        let (mut service, link) = Service::new(&self.cluster, crew_state, entered, self.on_commit.clone());
-        let tenure = Arc::clone(service.tenure());
-        let _ending = Ending(&tenure);
-        if !service.has_latest_rules() {
-            service.resign(true).await;
+    async fn serve_in_group(&self, group_state: &Arc<GroupState>, registered: NewRegistration) -> bool {
+        let floors = registered.floors.clone();
+        let (mut tasks, handle) =
+            RegistrationTasks::new(&self.cluster, group_state, registered, self.on_commit.clone());
+        let term = Arc::clone(tasks.term());
+        let _ending = EndTermOnDrop(&term);
+        if !tasks.has_latest_rules() {
+            tasks.resign(true).await;
             return true;
         }
         let (jobs, mut queue) = unbounded_channel();
         self.announce(
             EtcdLedger {
-                tenure: Arc::clone(&tenure),
+                term: Arc::clone(&term),
                 floors,
                 jobs,
-                recorder: Recorder::All(link),
+                recorder: RecoveryRecorder::All(handle),
                 instance: self.cluster.settings.instance.as_str().into(),
                 loaded_raises: Mutex::default(),
             },
             Vec::new(),
-            Found::default(),
+            RunMarker::default(),
             Instant::now(),
         );
         let (announced, mut stop) = (Cell::new(true), self.stop.clone());
-        let tell = |turn| self.turn(&announced, turn);
-        let written = tokio::select! {
-            written = service.run(&mut queue, &tell) => Some(written),
-            reason = tenure.lost_by(Box::pin(until_untrusted(&self.cluster))) => Some(WriterExit::Over(reason)),
+        let notify = |change| self.report_validity_change(&announced, change);
+        let exit = tokio::select! {
+            exit = tasks.run(&mut queue, &notify) => Some(exit),
+            reason = term.lost_by(Box::pin(until_untrusted(&self.cluster))) => Some(WriterExit::Over(reason)),
             () = stopped(&mut stop) => None,
         };
-        let goes_on = written.is_some_and(|written| self.conclude(written, &tenure, true, queue));
-        if tenure.over().is_none() || goes_on {
-            service.resign(false).await;
-            service.report_settled();
+        let goes_on = exit.is_some_and(|exit| self.finish_term(exit, &term, true, queue));
+        if term.end_reason().is_none() || goes_on {
+            tasks.resign(false).await;
+            tasks.report_settled();
         }
         goes_on
     }
 
-    fn announce(&self, ledger: EtcdLedger, marks: NamedMarks, found: Found, answered_at: Instant) {
-        self.becomes(Role::Owner, Some(self.cluster.settings.instance.clone()));
-        let _gone = self.events.send(Event::Elected {
+    fn announce(&self, ledger: EtcdLedger, marks: NamedMarks, found: RunMarker, answered_at: Instant) {
+        self.set_role(OwnershipRole::Owner, Some(self.cluster.settings.instance.clone()));
+        let _gone = self.events.send(OwnershipEvent::Elected {
             ledger: Arc::new(ledger),
             marks,
             found,
@@ -247,19 +264,19 @@ impl Lifecycle {
     }
 
     /// Reports the end of a tenure. True if the agent stands by again.
-    fn conclude(
+    fn finish_term(
         &self,
-        written: WriterExit,
-        tenure: &Tenure,
+        exit: WriterExit,
+        term: &OwnerTerm,
         was_announced: bool,
-        mut queue: UnboundedReceiver<Job>,
+        mut queue: UnboundedReceiver<AgentJob>,
     ) -> bool {
-        match written {
+        match exit {
             WriterExit::Over(reason) => {
-                tenure.end(&reason);
-                self.becomes(Role::Standby, None);
+                term.end(&reason);
+                self.set_role(OwnershipRole::Standby, None);
                 if was_announced {
-                    let _gone = self.events.send(Event::Ended(reason));
+                    let _gone = self.events.send(OwnershipEvent::Ended(reason));
                 }
                 // Drops each job that still comes, which answers it. This ends when nobody holds the ledger
                 // any more.
@@ -267,7 +284,7 @@ impl Lifecycle {
                 true
             }
             WriterExit::Closed(reply, result) => {
-                self.status.lock().role = Role::Closed;
+                self.status.lock().role = OwnershipRole::Closed;
                 let _gone = reply.send(result);
                 false
             }
@@ -275,7 +292,7 @@ impl Lifecycle {
     }
 
     /// Notes whether etcd's history is untrusted. The log tells only of a change.
-    fn note_distrust(&self, why: Option<String>) {
+    fn set_distrust(&self, why: Option<String>) {
         let mut status = self.status.lock();
         match (&status.history, &why) {
             (None, Some(why)) => tracing::error!(
@@ -291,43 +308,43 @@ impl Lifecycle {
         }
     }
 
-    fn fatal(&self, error: OpenError) -> Next {
-        let _gone = self.events.send(Event::Fatal(error));
-        Next::End
+    fn fatal(&self, error: EtcdOpenError) -> NextStep {
+        let _gone = self.events.send(OwnershipEvent::Fatal(error));
+        NextStep::End
     }
 
     /// Serves as the owner for one tenure. True if the agent stands by again after it.
-    async fn own(&self, won: Won) -> bool {
-        self.status.lock().role = Role::Candidate;
-        let tenure = Arc::new(won.tenure);
+    async fn serve_as_owner(&self, won: ElectionWin) -> bool {
+        self.status.lock().role = OwnershipRole::Candidate;
+        let term = Arc::new(won.term);
         // Ends the tenure also if this function panics.
-        let _ending = Ending(&tenure);
+        let _ending = EndTermOnDrop(&term);
         let found = won.found.unwrap_or_default();
         let (jobs, mut queue) = unbounded_channel();
         let announced = Cell::new(false);
-        let tell = |turn| self.turn(&announced, turn);
-        let renewal = Renewal {
+        let notify = |change| self.report_validity_change(&announced, change);
+        let renewal = LeaseRenewer {
             cluster: &self.cluster,
-            tenure: &tenure,
+            term: &term,
             too_slow: &self.too_slow,
         };
         let mut renewing = Box::pin(async {
             // Either one ends the tenure, so nothing of the other one is needed.
             tokio::select! {
-                reason = renewal.run(won.validity, &tell) => reason,
+                reason = renewal.run(won.validity, &notify) => reason,
                 reason = Box::pin(until_untrusted(&self.cluster)) => reason,
             }
         });
         let mut stop = self.stop.clone();
         let marker = MarkerWriter {
             cluster: &self.cluster,
-            tenure: &tenure,
+            term: &term,
             settle_after: Cell::new(won.written.settle_after),
         };
-        let mut writer = Writer::new(self.cluster.clone(), tenure.clone(), self.on_commit.clone());
+        let mut writer = OwnerWriter::new(self.cluster.clone(), term.clone(), self.on_commit.clone());
         let load = Box::pin(async {
             let marks = writer.load(won.found.is_none()).await?;
-            Ok((marks, sessions::begin(&self.cluster, &tenure).await))
+            Ok((marks, sessions::begin(&self.cluster, &term).await))
         });
         let loaded = tokio::select! {
             reason = &mut renewing => Err(reason),
@@ -338,7 +355,7 @@ impl Lifecycle {
             }
             loaded = load => Ok(loaded),
         };
-        let written = match loaded {
+        let exit = match loaded {
             Err(reason) => WriterExit::Over(reason),
             Ok(Err(error)) => {
                 let _known = marker.resign(found.clean).await;
@@ -347,31 +364,31 @@ impl Lifecycle {
             }
             Ok(Ok((marks, (sessions, session_writer)))) => {
                 let ledger = EtcdLedger {
-                    tenure: tenure.clone(),
+                    term: term.clone(),
                     floors: writer.floors(),
                     jobs,
-                    recorder: Recorder::One(sessions),
+                    recorder: RecoveryRecorder::One(sessions),
                     instance: self.cluster.settings.instance.as_str().into(),
                     loaded_raises: Mutex::new(writer.take_raisers()),
                 };
                 self.announce(ledger, marks, found, won.answered_at);
                 announced.set(true);
-                if !tenure.owned() {
+                if !term.owned() {
                     // The validity lapsed while the marks were read.
-                    self.turn(&announced, Turn::Lapsed);
+                    self.report_validity_change(&announced, ValidityChange::Lapsed);
                 }
                 tokio::select! {
-                    reason = tenure.lost_by(&mut renewing) => WriterExit::Over(reason),
+                    reason = term.lost_by(&mut renewing) => WriterExit::Over(reason),
                     () = stopped(&mut stop) => {
                         let _known = marker.resign(false).await;
                         return false;
                     }
-                    written = writer.run(&mut queue, &marker) => written,
+                    exit = writer.run(&mut queue, &marker) => exit,
                     never = Box::pin(session_writer.run()) => match never {},
                 }
             }
         };
-        let goes_on = self.conclude(written, &tenure, announced.get(), queue);
+        let goes_on = self.finish_term(exit, &term, announced.get(), queue);
         if goes_on {
             // Unless another instance has taken over, the next owner need not wait for this lease.
             let _known = marker.resign(false).await;
@@ -379,42 +396,42 @@ impl Lifecycle {
         goes_on
     }
 
-    fn turn(&self, announced: &Cell<bool>, turn: Turn) {
+    fn report_validity_change(&self, announced: &Cell<bool>, change: ValidityChange) {
         if !announced.get() {
             return;
         }
         let this = &self.cluster.settings.instance;
-        let (role, owner, event) = match turn {
-            Turn::Lapsed => (Role::Lapsed, None, Event::Lapsed),
-            Turn::Regained => (Role::Owner, Some(this.clone()), Event::Regained),
+        let (role, owner, event) = match change {
+            ValidityChange::Lapsed => (OwnershipRole::Lapsed, None, OwnershipEvent::Lapsed),
+            ValidityChange::Regained => (OwnershipRole::Owner, Some(this.clone()), OwnershipEvent::Regained),
         };
-        self.becomes(role, owner);
+        self.set_role(role, owner);
         let _gone = self.events.send(event);
     }
 
-    fn becomes(&self, role: Role, owner: Option<String>) {
+    fn set_role(&self, role: OwnershipRole, owner: Option<String>) {
         let mut status = self.status.lock();
         status.role = role;
         status.owner = owner;
     }
 }
 
-struct Ending<'t>(&'t Tenure);
+struct EndTermOnDrop<'t>(&'t OwnerTerm);
 
-impl Drop for Ending<'_> {
+impl Drop for EndTermOnDrop<'_> {
     fn drop(&mut self) {
         self.0.end("this gate's ownership has ended");
     }
 }
 
 /// A prefix has either both a marker and an identity, or neither.
-fn check_complete(keys: &Keys, seen: &Seen) -> Result<(), OpenError> {
-    let (key, beside) = match (&seen.marker, &seen.identity) {
+fn check_complete(keys: &PrefixKeys, prefix_state: &PrefixState) -> Result<(), EtcdOpenError> {
+    let (key, beside) = match (&prefix_state.marker, &prefix_state.identity) {
         (Some(_), None) => (keys.identity(), keys.marker()),
         (None, Some(_)) => (keys.marker(), keys.identity()),
         (Some(_), Some(_)) | (None, None) => return Ok(()),
     };
-    Err(OpenError::Incomplete { key, beside })
+    Err(EtcdOpenError::Incomplete { key, beside })
 }
 
 /// Waits. False if the agent is stopped meanwhile.
@@ -436,6 +453,6 @@ const POLL: Duration = Duration::from_millis(200);
 const POLL_MAX: Duration = Duration::from_millis(500);
 /// How long an instance lets others take over first, if it has lost the prefix because its renewals came too
 /// late. Each of them looks at least once in this time.
-const OTHERS_FIRST: Duration = Duration::from_secs(1);
+const ELECTION_BACKOFF: Duration = Duration::from_secs(1);
 /// How long a standby tries to read the marks. If etcd's history changes meanwhile, only the next look can tell.
-const TRIAL_MAX: Duration = Duration::from_secs(300);
+const TRIAL_READ_MAX: Duration = Duration::from_secs(300);

@@ -10,66 +10,66 @@ use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::Endpoint;
 
-use super::failure::Failure;
-use super::settings::{DEADLINE, Settings};
-use crate::clients::etcd::{self, Credentials, Login};
+use super::error::EtcdError;
+use super::settings::{DEADLINE, EtcdLedgerSettings};
+use crate::clients::etcd::{self, CredentialsProvider, EtcdLogin};
 
-pub(super) struct Member {
+pub(super) struct EtcdMember {
     pub(super) endpoint: String,
-    connection: Mutex<Option<Arc<Connection>>>,
-    login: Login,
+    connection: Mutex<Option<Arc<MemberConnection>>>,
+    login: EtcdLogin,
     /// Whether this member has another history. The log says it once.
     pub(super) foreign: Mutex<bool>,
 }
 
-struct Connection {
+struct MemberConnection {
     client: Client,
     made_at: Instant,
     has_answered: AtomicBool,
 }
 
-impl Member {
-    pub(super) fn new(endpoint: &str, settings: &Settings) -> Member {
-        let credentials = settings.login.clone().map(|login| -> Credentials {
+impl EtcdMember {
+    pub(super) fn new(endpoint: &str, settings: &EtcdLedgerSettings) -> EtcdMember {
+        let credentials = settings.login.clone().map(|login| -> CredentialsProvider {
             Arc::new(move || {
                 let password = login.password().map_err(Status::permission_denied)?;
                 Ok((login.username.clone(), password))
             })
         });
-        Member {
+        EtcdMember {
             endpoint: endpoint.to_owned(),
             connection: Mutex::new(None),
-            login: Login::new(credentials),
+            login: EtcdLogin::new(credentials),
             foreign: Mutex::new(false),
         }
     }
 
     /// Sends one request. The deadline includes the wait for a connection and for a login.
-    pub(super) async fn ask<T>(
+    pub(super) async fn request<T>(
         &self,
-        settings: &Settings,
+        settings: &EtcdLedgerSettings,
         deadline: Duration,
         request: impl AsyncFn(Client) -> Result<T, etcd_client::Error>,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, EtcdError> {
         let connection = self.connection(settings).await?;
-        let Ok(answer) = timeout(deadline, self.login.ask(&connection.client, request)).await else {
+        let Ok(response) = timeout(deadline, self.login.call(&connection.client, request)).await else {
             if !connection.is_opening() {
-                self.give_up(&connection);
+                self.discard(&connection);
             }
             return Err(self.unreachable(&format!("no answer within {deadline:?}")));
         };
         connection.has_answered.store(true, Ordering::Relaxed);
-        answer.map_err(|error| match Failure::of(&error) {
-            Failure::Unreachable(what) => {
-                self.give_up(&connection);
+        response.map_err(|error| match EtcdError::of(&error) {
+            EtcdError::Unreachable(what) => {
+                self.discard(&connection);
                 self.unreachable(&what)
             }
-            Failure::NoLeader(what) => {
+            EtcdError::NoLeader(what) => {
                 // Behind a balancer, a new connection may reach another member.
-                self.give_up(&connection);
-                Failure::NoLeader(format!("{}: {what}", self.endpoint))
+                self.discard(&connection);
+                EtcdError::NoLeader(format!("{}: {what}", self.endpoint))
             }
-            Failure::LoginOver => Failure::Denied(match settings.login {
+            EtcdError::LoginExpired => EtcdError::Denied(match settings.login {
                 Some(_) => "etcd refuses the login token that it has just issued".to_owned(),
                 None => "a login is required; set store.username and store.password_file".to_owned(),
             }),
@@ -78,7 +78,7 @@ impl Member {
     }
 
     /// The present connection, or a new one, which connects with its first request.
-    async fn connection(&self, settings: &Settings) -> Result<Arc<Connection>, Failure> {
+    async fn connection(&self, settings: &EtcdLedgerSettings) -> Result<Arc<MemberConnection>, EtcdError> {
         if let Some(connection) = &*self.connection.lock() {
             return Ok(Arc::clone(connection));
         }
@@ -92,8 +92,8 @@ impl Member {
         let tls = settings.tls_of(&self.endpoint, "h2");
         let tls = tls.map_err(|why| self.unreachable(&why))?;
         let client = etcd::client(&self.endpoint, tls.as_ref(), &self.login, tune).await;
-        let connection = Arc::new(Connection {
-            client: client.map_err(|error| self.unreachable(&etcd::chain(&error)))?,
+        let connection = Arc::new(MemberConnection {
+            client: client.map_err(|error| self.unreachable(&etcd::error_chain(&error)))?,
             made_at: Instant::now(),
             has_answered: AtomicBool::new(false),
         });
@@ -102,18 +102,18 @@ impl Member {
     }
 
     /// The next request gets a new connection, unless this one was replaced already.
-    fn give_up(&self, connection: &Arc<Connection>) {
+    fn discard(&self, connection: &Arc<MemberConnection>) {
         self.connection
             .lock()
             .take_if(|present| Arc::ptr_eq(present, connection));
     }
 
-    fn unreachable(&self, what: &str) -> Failure {
-        Failure::Unreachable(format!("{}: {what}", self.endpoint))
+    fn unreachable(&self, what: &str) -> EtcdError {
+        EtcdError::Unreachable(format!("{}: {what}", self.endpoint))
     }
 }
 
-impl Connection {
+impl MemberConnection {
     /// The handshakes can take longer than a request with a short deadline waits.
     fn is_opening(&self) -> bool {
         !self.has_answered.load(Ordering::Relaxed) && self.made_at.elapsed() < DEADLINE

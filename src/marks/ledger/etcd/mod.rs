@@ -1,7 +1,7 @@
 //! The ledger in etcd, for marks that several instances share. Either all of them are active (`all/`), or one at a
 //! time owns the prefix and may admit writes (`one/`). The files in this folder serve both.
 //!
-//! An [`Agent`] stands by on a thread of its own until the prefix has no owner. Then one transaction makes
+//! An [`EtcdAgent`] stands by on a thread of its own until the prefix has no owner. Then one transaction makes
 //! this instance the owner and writes the marker. The agent reads the marks, and gives out an [`EtcdLedger`]
 //! that works for this tenure only. An instance never takes itself for the owner longer than etcd keeps
 //! others out, and it ignores answers of another history of etcd. `contributing/marks.md` describes the keys
@@ -10,27 +10,27 @@
 mod adopt;
 mod all;
 mod cluster;
-mod failure;
+mod error;
 mod floors;
 mod health;
 mod history;
 mod jobs;
 mod leases;
 mod lifecycle;
-mod lookout;
 mod member;
-mod memos;
+mod member_choice;
+mod metadata;
 mod one;
 mod pages;
+mod prefix_state;
 mod probe;
+mod quota;
 mod raiser_value;
 mod raisers;
-mod route;
+mod restore_check;
 mod settings;
-mod space;
 mod stamps;
-mod standby;
-mod tenure;
+mod term;
 mod values;
 mod version;
 
@@ -45,32 +45,35 @@ use tokio::runtime::Runtime;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
-pub use self::adopt::{Adopted, Reader, View, adopt};
-use self::all::Link;
-pub(crate) use self::all::{Member, MemberState, Objection, Pending as PendingChange};
-use self::cluster::Cluster;
-use self::failure::Failure;
-pub(crate) use self::health::Health;
-use self::jobs::{Caller, Job, Pending};
-use self::leases::Leases;
-use self::lifecycle::Lifecycle;
-pub(crate) use self::memos::memos_of;
-use self::one::sessions::OwnSessions;
-use self::probe::Probe;
-pub use self::settings::{Login, Settings, Tls};
-use self::space::{Space, Spaces};
-use self::tenure::Tenure;
-pub(crate) use self::tenure::Watchdog;
+pub use self::adopt::{AdoptionResult, PrefixReader, PrefixSummary, adopt};
+use self::all::GroupLedgerHandle;
+pub(crate) use self::all::{GateStatus, GateStatusKind, RulesCheck, WaitingChange};
+use self::cluster::EtcdCluster;
+use self::error::EtcdError;
+pub(crate) use self::health::EtcdHealth;
+use self::jobs::{AgentJob, QueuedChange, WaitingCaller};
+use self::leases::OwnerLeases;
+use self::lifecycle::AgentLifecycle;
+pub(crate) use self::metadata::open_metadata;
+use self::one::sessions::OwnerSessions;
+use self::probe::WriteProbe;
+use self::quota::{DatabaseSize, DatabaseSizes};
+pub use self::settings::{EtcdLedgerLogin, EtcdLedgerSettings};
+use self::term::OwnerTerm;
+pub(crate) use self::term::ValidityWatchdog;
 pub use self::values::NAME_BYTES_MAX;
 pub(crate) use self::values::{FORMAT, FORMAT_ALL, FORMAT_FLOORS};
 use super::{
-    AuditEntry, Change, Done, FloorChange, Floors, Footprint, Found, Ledger, MarksId, Memos, NamedMarks,
-    Presence, RaiseRecord, RaiseRecords, RaisedBy, Sessions, StoreError,
+    AuditEntry, CommitCallback, FloorChange, Floors, Ledger, LedgerError, MarkChange, MarksId, MetadataStore,
+    NamedMarks, RaiseRecord, RaiseRecorder, RaisedBy, RecoveryRecord, RunMarker, SessionRecorder,
+    UsageTracking,
 };
 use crate::net::task;
+#[doc(hidden)]
+pub use crate::released::names::marks::ledger::etcd::*;
 
 /// A change of the ownership. Events come in the order in which they happen.
-pub enum Event {
+pub enum OwnershipEvent {
     /// This instance owns the prefix.
     Elected {
         /// The ledger of this tenure. Once the tenure has ended, it refuses everything for ever.
@@ -78,31 +81,31 @@ pub enum Event {
         /// All marks, read after this instance became the owner.
         marks: NamedMarks,
         /// What the earlier owner has left.
-        found: Found,
+        found: RunMarker,
         /// When the answer came to the transaction that made this instance the owner. The wait after an
         /// unclean end counts from here, and begins with [`EtcdLedger::overlap`].
         answered_at: Instant,
     },
     /// The lease could not be renewed in time, so all connections to the backend must be reset. The lease may
-    /// still live, so [`Event::Regained`] may follow.
+    /// still live, so [`OwnershipEvent::Regained`] may follow.
     Lapsed,
     /// The lease was renewed after all. No other instance owned the prefix meanwhile, and the same ledger
     /// goes on.
     Regained,
-    /// The tenure is over, for this reason. Another [`Event::Elected`] may follow.
+    /// The tenure is over, for this reason. Another [`OwnershipEvent::Elected`] may follow.
     Ended(String),
     /// This instance can't serve. No other event follows.
-    Fatal(OpenError),
+    Fatal(EtcdOpenError),
 }
 
 /// Why there is no ledger in etcd.
 #[derive(Debug, thiserror::Error)]
-pub enum OpenError {
+pub enum EtcdOpenError {
     /// The settings can't be used.
     #[error("{0}")]
     Settings(String),
     /// fencegate doesn't write such a value.
-    #[error("etcd: the key {key:?} can't be read: {what}; {WAY_OUT}")]
+    #[error("etcd: the key {key:?} can't be read: {what}; {RECOVERY_HINT}")]
     Unreadable {
         /// The key.
         key: String,
@@ -120,7 +123,7 @@ pub enum OpenError {
         found: u64,
     },
     /// A key is gone.
-    #[error("etcd: the key {key:?} is missing, although {beside:?} exists; {WAY_OUT}")]
+    #[error("etcd: the key {key:?} is missing, although {beside:?} exists; {RECOVERY_HINT}")]
     Incomplete {
         /// The missing key.
         key: String,
@@ -132,19 +135,19 @@ pub enum OpenError {
     Failed(String),
 }
 
-impl From<Failure> for OpenError {
-    fn from(failure: Failure) -> OpenError {
-        OpenError::Failed(failure.to_string())
+impl From<EtcdError> for EtcdOpenError {
+    fn from(failure: EtcdError) -> EtcdOpenError {
+        EtcdOpenError::Failed(failure.to_string())
     }
 }
 
 /// The one safe way out if the marks can't be read.
-const WAY_OUT: &str = "give this gate a new prefix, once no client holds a lock from before or the token source has \
+const RECOVERY_HINT: &str = "give this gate a new prefix, once no client holds a lock from before or the token source has \
      been raised above every token ever issued (never put back an older copy: it would admit stale tokens)";
 
 /// The role of this instance for the prefix.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Role {
+pub enum OwnershipRole {
     /// This instance doesn't own the prefix.
     #[default]
     Standby,
@@ -160,9 +163,9 @@ pub enum Role {
 
 /// The state of the ownership, for people and for the readiness check.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Status {
+pub struct OwnershipStatus {
     /// The role of this instance.
-    pub role: Role,
+    pub role: OwnershipRole,
     /// The owner's name, if it is known.
     pub owner: Option<String>,
     /// Why etcd gives no answer, if it gives none.
@@ -172,86 +175,86 @@ pub struct Status {
 }
 
 /// Tries to become the owner of a prefix, and stays it as long as possible.
-pub struct Agent {
-    cluster: Arc<Cluster>,
-    status: Arc<Mutex<Status>>,
-    health: Health,
-    memos: Arc<Memos>,
-    spaces: Arc<Spaces>,
+pub struct EtcdAgent {
+    cluster: Arc<EtcdCluster>,
+    status: Arc<Mutex<OwnershipStatus>>,
+    health: EtcdHealth,
+    metadata: Arc<MetadataStore>,
+    db_sizes: Arc<DatabaseSizes>,
     stop: watch::Sender<bool>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
-impl Agent {
+impl EtcdAgent {
     /// Stands by from now on, also if etcd doesn't answer yet.
     ///
     /// `on_commit` gets the duration of each commit. `events` closes after the last event.
     ///
     /// # Errors
-    /// [`OpenError`] if the settings can't be used.
+    /// [`EtcdOpenError`] if the settings can't be used.
     pub fn start(
-        settings: Settings,
+        settings: EtcdLedgerSettings,
         on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
-        events: UnboundedSender<Event>,
-    ) -> Result<Agent, OpenError> {
-        Agent::start_as(false, None, settings, on_commit, events)
+        events: UnboundedSender<OwnershipEvent>,
+    ) -> Result<EtcdAgent, EtcdOpenError> {
+        EtcdAgent::start_as(false, None, settings, on_commit, events)
     }
 
-    /// The same for either mode. If all instances are active, this one serves only after [`Agent::declare`].
+    /// The same for either mode. If all instances are active, this one serves only after [`EtcdAgent::declare`].
     /// With `marks_id`, it writes nothing to a prefix that lacks this id.
     pub(crate) fn start_as(
         are_all_active: bool,
         marks_id: Option<MarksId>,
-        settings: Settings,
+        settings: EtcdLedgerSettings,
         on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
-        events: UnboundedSender<Event>,
-    ) -> Result<Agent, OpenError> {
+        events: UnboundedSender<OwnershipEvent>,
+    ) -> Result<EtcdAgent, EtcdOpenError> {
         settings.check()?;
-        let (crew_state, barred) = (are_all_active.then(Arc::default), Arc::default());
-        let cluster = Arc::new(Cluster::new(settings));
-        let status = Arc::<Mutex<Status>>::default();
+        let (group_state, standby_reason) = (are_all_active.then(Arc::default), Arc::default());
+        let cluster = Arc::new(EtcdCluster::new(settings));
+        let status = Arc::<Mutex<OwnershipStatus>>::default();
         let (stop, stopped) = watch::channel(false);
-        let lifecycle = Lifecycle {
+        let lifecycle = AgentLifecycle {
             cluster: cluster.clone(),
             marks_id,
             events,
             status: status.clone(),
-            crew_state: crew_state.clone(),
-            barred: Arc::clone(&barred),
+            group_state: group_state.clone(),
+            standby_reason: Arc::clone(&standby_reason),
             on_commit,
             stop: stopped,
-            leases: Leases::default(),
+            leases: OwnerLeases::default(),
             has_checked_versions: Cell::new(false),
             could_read: Cell::new(false),
             too_slow: Cell::new(false),
         };
-        let (memos, serve_memos) = memos::open(Arc::clone(&cluster));
-        let (probe, spaces) = (Arc::<Probe>::default(), Arc::<Spaces>::default());
-        let shared = (Arc::clone(&cluster), Arc::clone(&probe), Arc::clone(&spaces));
+        let (metadata, serve_metadata) = metadata::open(Arc::clone(&cluster));
+        let (probe, db_sizes) = (Arc::<WriteProbe>::default(), Arc::<DatabaseSizes>::default());
+        let shared = (Arc::clone(&cluster), Arc::clone(&probe), Arc::clone(&db_sizes));
         let thread = spawn(|| async move {
-            serve_memos();
+            serve_metadata();
             // These tasks end with the thread.
-            let (cluster, probe, spaces) = shared;
-            for at in cluster.order() {
-                tokio::task::spawn_local(Arc::clone(&spaces).run(Arc::clone(&cluster), at));
+            let (cluster, probe, db_sizes) = shared;
+            for at in cluster.members_in_order() {
+                tokio::task::spawn_local(Arc::clone(&db_sizes).run(Arc::clone(&cluster), at));
             }
             if cluster.settings.endpoints.len() > 1 {
-                tokio::task::spawn_local(route::prefer_quick_members(Arc::clone(&cluster)));
+                tokio::task::spawn_local(member_choice::prefer_quick_members(Arc::clone(&cluster)));
             }
             tokio::task::spawn_local(Arc::clone(&probe).watch_silence(Arc::clone(&cluster)));
             tokio::task::spawn_local(probe.run(cluster));
             Box::pin(lifecycle.run()).await;
         })?;
-        Ok(Agent {
+        Ok(EtcdAgent {
             cluster,
             status,
-            health: Health {
+            health: EtcdHealth {
                 probe,
-                crew_state,
-                barred,
+                group_state,
+                standby_reason,
             },
-            memos: Arc::new(memos),
-            spaces,
+            metadata: Arc::new(metadata),
+            db_sizes,
             stop,
             thread: Mutex::new(Some(thread)),
         })
@@ -259,65 +262,65 @@ impl Agent {
 
     /// The state of the ownership.
     #[must_use]
-    pub fn status(&self) -> Status {
-        Status {
-            unreachable: self.cluster.trouble(),
+    pub fn status(&self) -> OwnershipStatus {
+        OwnershipStatus {
+            unreachable: self.cluster.last_error(),
             ..self.status.lock().clone()
         }
     }
 
     /// Why etcd would not take a write now. The answer is at most some seconds old.
     pub(crate) fn why_unwritable(&self) -> Option<String> {
-        self.health.probe.trouble()
+        self.health.probe.last_error()
     }
 
     /// The database of the member that is nearest to its quota.
-    pub(crate) fn space(&self) -> Option<Space> {
-        self.spaces.fullest()
+    pub(crate) fn fullest_database(&self) -> Option<DatabaseSize> {
+        self.db_sizes.fullest()
     }
 
-    pub(crate) fn health(&self) -> Health {
+    pub(crate) fn health(&self) -> EtcdHealth {
         self.health.clone()
     }
 
     /// The memos of the prefix.
-    pub(crate) fn memos(&self) -> Arc<Memos> {
-        Arc::clone(&self.memos)
+    pub(crate) fn metadata(&self) -> Arc<MetadataStore> {
+        Arc::clone(&self.metadata)
     }
 
     /// The gates of the prefix, as this one has last heard. `None` if only one is active at a time.
-    pub(crate) fn members(&self) -> Option<Vec<Member>> {
-        Some(self.health.crew_state.as_ref()?.members.lock().clone())
+    pub(crate) fn gates(&self) -> Option<Vec<GateStatus>> {
+        Some(self.health.group_state.as_ref()?.gates.lock().clone())
     }
 
     /// The first `limit` changes of marks that wait for an active gate, of resources whose names start with `prefix`. It
     /// blocks the thread for at most two seconds, and gives none if etcd doesn't answer.
-    pub(crate) fn pending(&self, prefix: &str, limit: usize) -> Vec<PendingChange> {
-        let crew_state = self
+    pub(crate) fn pending(&self, prefix: &str, limit: usize) -> Vec<WaitingChange> {
+        let group_state = self
             .health
-            .crew_state
+            .group_state
             .as_ref()
-            .filter(|_| self.cluster.trouble().is_none());
-        crew_state
-            .and_then(|crew_state| crew_state.pending(prefix, limit))
+            .filter(|_| self.cluster.last_error().is_none());
+        group_state
+            .and_then(|group_state| group_state.pending(prefix, limit))
             .unwrap_or_default()
     }
 
     /// Why this instance stands by, if another one keeps it from serving in its own mode.
     pub(crate) fn why_standing_by(&self) -> Option<String> {
-        self.health.barred.lock().clone()
+        self.health.standby_reason.lock().clone()
     }
 
-    /// Tells the other active gates how this one names resources. `objection` judges the rules of each of them. While
+    /// Tells the other active gates how this one names resources. `check` judges the rules of each of them. While
     /// this gate serves, the call waits for etcd.
     ///
     /// # Errors
     /// Why the rules must not be used.
-    pub(crate) fn declare(&self, rules: String, objection: Objection) -> Result<(), String> {
+    pub(crate) fn declare(&self, rules: String, check: RulesCheck) -> Result<(), String> {
         self.health
-            .crew_state
+            .group_state
             .as_ref()
-            .map_or(Ok(()), |crew_state| crew_state.declare(rules, objection))
+            .map_or(Ok(()), |group_state| group_state.declare(rules, check))
     }
 
     /// Ends the agent within some seconds. If this instance still owns the prefix, because [`Ledger::close`]
@@ -332,13 +335,13 @@ impl Agent {
     }
 }
 
-impl Drop for Agent {
+impl Drop for EtcdAgent {
     fn drop(&mut self) {
         self.stop();
     }
 }
 
-impl std::fmt::Debug for Agent {
+impl std::fmt::Debug for EtcdAgent {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Agent").field("status", &self.status()).finish()
     }
@@ -347,81 +350,86 @@ impl std::fmt::Debug for Agent {
 /// Runs the work on a thread of its own.
 fn spawn<F: Future<Output = ()>>(
     work: impl FnOnce() -> F + Send + 'static,
-) -> Result<JoinHandle<()>, OpenError> {
+) -> Result<JoinHandle<()>, EtcdOpenError> {
     let runtime = new_runtime()?;
     std::thread::Builder::new()
         .name("fencegate-etcd".into())
         // A build without optimization keeps several copies of etcd's large client on the stack.
         .stack_size(16 * 1024 * 1024)
         .spawn(move || tokio::task::LocalSet::new().block_on(&runtime, work()))
-        .map_err(|error| OpenError::Failed(format!("the thread for the marks can't be started: {error}")))
+        .map_err(|error| EtcdOpenError::Failed(format!("the thread for the marks can't be started: {error}")))
 }
 
-fn new_runtime() -> Result<Runtime, OpenError> {
+fn new_runtime() -> Result<Runtime, EtcdOpenError> {
     task::runtime()
-        .map_err(|error| OpenError::Failed(format!("the client of etcd can't be started: {error}")))
+        .map_err(|error| EtcdOpenError::Failed(format!("the client of etcd can't be started: {error}")))
 }
 
 /// The marks in etcd, for one tenure.
 pub struct EtcdLedger {
-    tenure: Arc<Tenure>,
+    term: Arc<OwnerTerm>,
     /// The floors at the beginning of the tenure.
     floors: Floors,
-    jobs: UnboundedSender<Job>,
-    recorder: Recorder,
+    jobs: UnboundedSender<AgentJob>,
+    recorder: RecoveryRecorder,
     /// This gate's name.
     instance: Arc<str>,
-    /// See [`RaiseRecords::take_loaded`].
+    /// See [`RaiseRecorder::take_loaded`].
     loaded_raises: Mutex<Vec<(String, Arc<RaiseRecord>)>>,
 }
 
-/// What keeps the ledger's [`Footprint`], by `store.active`.
-enum Recorder {
-    One(OwnSessions),
-    All(Link),
+/// What keeps the ledger's [`RecoveryRecord`], by `store.active`.
+enum RecoveryRecorder {
+    One(OwnerSessions),
+    All(GroupLedgerHandle),
 }
 
 impl EtcdLedger {
     /// Why the tenure is over, if it is.
     #[must_use]
     pub fn over(&self) -> Option<String> {
-        self.tenure.over()
+        self.term.end_reason()
     }
 
     /// For how long after the take-over an earlier owner may still send writes, because it doesn't know yet
     /// that its lease has ended. Zero if it has said that it stopped.
     #[must_use]
     pub fn overlap(&self) -> Duration {
-        self.tenure.overlap_length
+        self.term.overlap_length
     }
 
     /// Call it once, before the first request of this tenure.
-    pub(crate) fn set_watchdog(&self, watchdog: Box<dyn Watchdog>) {
-        self.tenure.set_watchdog(watchdog);
+    pub(crate) fn set_watchdog(&self, watchdog: Box<dyn ValidityWatchdog>) {
+        self.term.set_watchdog(watchdog);
     }
 
-    fn ask<T>(&self, job: impl FnOnce(SyncSender<Result<T, StoreError>>) -> Job) -> Result<T, StoreError> {
-        if self.tenure.over().is_some() {
-            return Err(StoreError::NotOwner);
+    fn request<T>(
+        &self,
+        job: impl FnOnce(SyncSender<Result<T, LedgerError>>) -> AgentJob,
+    ) -> Result<T, LedgerError> {
+        if self.term.end_reason().is_some() {
+            return Err(LedgerError::NotOwner);
         }
-        let (reply, answer) = sync_channel(1);
-        self.jobs.send(job(reply)).map_err(|_| StoreError::NotOwner)?;
-        answer.recv().unwrap_or(Err(StoreError::NotOwner))
+        let (reply, response) = sync_channel(1);
+        self.jobs.send(job(reply)).map_err(|_| LedgerError::NotOwner)?;
+        response.recv().unwrap_or(Err(LedgerError::NotOwner))
     }
 }
 
-impl RaiseRecords for EtcdLedger {
+impl RaiseRecorder for EtcdLedger {
     fn gate(&self) -> Arc<str> {
         Arc::clone(&self.instance)
     }
 
-    fn submit_by(&self, change: Change, raised_by: RaisedBy, done: Done) {
+    fn submit_by(&self, change: MarkChange, raised_by: RaisedBy, done: CommitCallback) {
         // If the thread has ended, the change is dropped here, which answers it.
-        let _refused = self.jobs.send(Job::Change(Pending::new(change, raised_by, done)));
+        let _refused = self
+            .jobs
+            .send(AgentJob::Change(QueuedChange::new(change, raised_by, done)));
     }
 
-    fn read(&self, name: &str) -> Result<RaisedBy, StoreError> {
-        self.ask(|reply| Job::Raiser(name.to_owned(), reply))
+    fn read(&self, name: &str) -> Result<RaisedBy, LedgerError> {
+        self.request(|reply| AgentJob::Raiser(name.to_owned(), reply))
     }
 
     fn take_loaded(&self) -> Vec<(String, Arc<RaiseRecord>)> {
@@ -430,7 +438,7 @@ impl RaiseRecords for EtcdLedger {
 }
 
 impl Ledger for EtcdLedger {
-    fn submit(&self, change: Change, done: Done) {
+    fn submit(&self, change: MarkChange, done: CommitCallback) {
         self.submit_by(change, None, done);
     }
 
@@ -438,12 +446,12 @@ impl Ledger for EtcdLedger {
         self.floors.clone()
     }
 
-    fn change_floors(&self, change: FloorChange, done: Done) {
-        let _refused = self.jobs.send(Job::Floors(change, Caller::new(done)));
+    fn change_floors(&self, change: FloorChange, done: CommitCallback) {
+        let _refused = self.jobs.send(AgentJob::Floors(change, WaitingCaller::new(done)));
     }
 
-    fn scan(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<NamedMarks, StoreError> {
-        self.ask(|reply| Job::Scan {
+    fn scan(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<NamedMarks, LedgerError> {
+        self.request(|reply| AgentJob::Scan {
             prefix: prefix.to_owned(),
             after: after.map(ToOwned::to_owned),
             limit,
@@ -452,21 +460,21 @@ impl Ledger for EtcdLedger {
     }
 
     fn together(&self, submit: &mut dyn FnMut()) {
-        self.tenure.gathering.during(submit);
+        self.term.submit_barrier.during(submit);
     }
 
-    fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
-        self.ask(|reply| Job::AuditTrail(limit, reply))
+    fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, LedgerError> {
+        self.request(|reply| AgentJob::AuditTrail(limit, reply))
     }
 
-    fn footprint(&self) -> Footprint<'_> {
-        let (sessions, presence): (&dyn Sessions, _) = match &self.recorder {
-            Recorder::One(sessions) => (sessions, Presence::Unrecorded),
-            Recorder::All(crew) => (crew, Presence::Shared(crew)),
+    fn footprint(&self) -> RecoveryRecord<'_> {
+        let (sessions, presence): (&dyn SessionRecorder, _) = match &self.recorder {
+            RecoveryRecorder::One(sessions) => (sessions, UsageTracking::Unrecorded),
+            RecoveryRecorder::All(group) => (group, UsageTracking::Shared(group)),
         };
-        Footprint {
+        RecoveryRecord {
             sessions: Some(sessions),
-            presence,
+            usage_tracking: presence,
             raises: Some(self),
         }
     }
@@ -480,14 +488,14 @@ impl Ledger for EtcdLedger {
     }
 
     fn owned(&self) -> bool {
-        self.tenure.owned()
+        self.term.owned()
     }
 
-    fn note_settle_after(&self, settle_after: Duration) -> Result<(), StoreError> {
-        self.ask(|reply| Job::Settle(settle_after, reply))
+    fn note_settle_after(&self, settle_after: Duration) -> Result<(), LedgerError> {
+        self.request(|reply| AgentJob::Settle(settle_after, reply))
     }
 
-    fn close(&self, clean: bool) -> Result<(), StoreError> {
-        self.ask(|reply| Job::Close(clean, reply))
+    fn close(&self, clean: bool) -> Result<(), LedgerError> {
+        self.request(|reply| AgentJob::Close(clean, reply))
     }
 }

@@ -13,17 +13,17 @@ use std::time::Duration;
 
 use etcd_client::{Client, GetOptions, GetResponse, KeyValue, SortOrder, SortTarget};
 
-use super::OpenError;
-use super::cluster::{Answer, Cluster};
-use super::failure::Failure;
+use super::EtcdOpenError;
+use super::cluster::{EtcdCluster, EtcdResponse};
+use super::error::EtcdError;
 use super::settings::DEADLINE;
-use super::values::{self, Keys, after_all_that_start_with};
-use crate::base::pause::Pause;
+use super::values::{self, PrefixKeys, prefix_range_end};
+use crate::base::backoff::Backoff;
 use crate::marks::ledger::{AuditEntry, Mark, NamedMarks};
 
 /// The keys from `start` to `end`, in pages.
-struct Pages<'c> {
-    cluster: &'c Cluster,
+struct KeyPages<'c> {
+    cluster: &'c EtcdCluster,
     start: Vec<u8>,
     end: Vec<u8>,
     /// Zero means the latest revision, which may be another one for each page.
@@ -37,10 +37,15 @@ struct Pages<'c> {
     ended: bool,
 }
 
-impl Pages<'_> {
-    fn new(cluster: &Cluster, (start, end): (Vec<u8>, Vec<u8>), wanted: usize, revision: i64) -> Pages<'_> {
+impl KeyPages<'_> {
+    fn new(
+        cluster: &EtcdCluster,
+        (start, end): (Vec<u8>, Vec<u8>),
+        wanted: usize,
+        revision: i64,
+    ) -> KeyPages<'_> {
         let wanted = i64::try_from(wanted).unwrap_or(i64::MAX);
-        Pages {
+        KeyPages {
             cluster,
             ended: wanted == 0 || start >= end,
             start,
@@ -54,13 +59,13 @@ impl Pages<'_> {
 
     /// The next page; `None` after the last one. If the names are so long that the answer would be too large,
     /// the page is smaller.
-    async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, Failure> {
+    async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, EtcdError> {
         if self.ended {
             return Ok(None);
         }
         let mut page = loop {
-            match self.ask().await {
-                Err(Failure::AnswerTooLarge) if self.page_max > 1 => {
+            match self.request().await {
+                Err(EtcdError::ResponseTooLarge) if self.page_max > 1 => {
                     self.page_max = (self.page_max / 4).max(1);
                 }
                 page => break page?,
@@ -78,7 +83,7 @@ impl Pages<'_> {
         Ok(Some(kvs))
     }
 
-    async fn ask(&self) -> Result<GetResponse, Failure> {
+    async fn request(&self) -> Result<GetResponse, EtcdError> {
         let options = GetOptions::new()
             .with_range(self.end.clone())
             .with_limit(self.page_max)
@@ -93,32 +98,32 @@ impl Pages<'_> {
             let mut client = client.kv_client().max_decoding_message_size(2 * PAGE_BYTES_MAX);
             client.get(self.start.clone(), Some(options.clone())).await
         };
-        self.cluster.ask_within(deadline, get).await
+        self.cluster.request_within(deadline, get).await
     }
 }
 
 /// All keys that start with a prefix, in small pages, for a reader with little memory. So that etcd doesn't visit all
 /// later keys for each page, the range ends where the keys stop beginning like those of the last page.
 pub(super) struct SmallPages<'c> {
-    pages: Pages<'c>,
+    pages: KeyPages<'c>,
     /// What all keys of the present range begin with.
     shared: Vec<u8>,
     prefix_len: usize,
 }
 
 impl<'c> SmallPages<'c> {
-    pub(super) fn below(cluster: &'c Cluster, prefix: String) -> SmallPages<'c> {
+    pub(super) fn below(cluster: &'c EtcdCluster, prefix: String) -> SmallPages<'c> {
         let prefix = prefix.into_bytes();
-        let range = (prefix.clone(), after_all_that_start_with(&prefix));
-        SmallPages::of(Pages::new(cluster, range, usize::MAX, 0), prefix.len(), 0)
+        let range = (prefix.clone(), prefix_range_end(&prefix));
+        SmallPages::of(KeyPages::new(cluster, range, usize::MAX, 0), prefix.len(), 0)
     }
 
     /// The first range has the keys that share `shared_len` bytes with its start. Any length gives the same keys.
-    fn of(pages: Pages<'c>, prefix_len: usize, shared_len: usize) -> SmallPages<'c> {
+    fn of(pages: KeyPages<'c>, prefix_len: usize, shared_len: usize) -> SmallPages<'c> {
         let len = shared_len.clamp(prefix_len, pages.start.len());
         SmallPages {
             shared: pages.start[..len].to_vec(),
-            pages: Pages {
+            pages: KeyPages {
                 is_sized: true,
                 ..pages
             },
@@ -127,10 +132,10 @@ impl<'c> SmallPages<'c> {
     }
 
     /// The next page; `None` after the last one. Each may be of another revision.
-    pub(super) async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, Failure> {
+    pub(super) async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, EtcdError> {
         let mut steps = 0;
         loop {
-            self.pages.end = after_all_that_start_with(&self.shared);
+            self.pages.end = prefix_range_end(&self.shared);
             let page = self.pages.next().await?.unwrap_or_default();
             if let Some((first, last)) = page.first().zip(page.last()) {
                 if !self.pages.ended {
@@ -169,7 +174,7 @@ fn after(key: &[u8]) -> Vec<u8> {
 }
 
 /// A mark as it stands in etcd.
-pub(super) struct Stored {
+pub(super) struct LoadedMark {
     pub(super) name: String,
     pub(super) mark: Mark,
     pub(super) revision: i64,
@@ -177,15 +182,15 @@ pub(super) struct Stored {
 
 /// Why marks can't be read.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ReadError {
+pub(super) enum EtcdReadError {
     #[error(transparent)]
-    Failure(#[from] Failure),
+    Failure(#[from] EtcdError),
     #[error(transparent)]
-    Fatal(#[from] OpenError),
+    Fatal(#[from] EtcdOpenError),
 }
 
-fn stored(keys: &Keys, kv: &KeyValue) -> Result<Stored, OpenError> {
-    let unreadable = |what: &str| OpenError::Unreadable {
+fn decode_mark(keys: &PrefixKeys, kv: &KeyValue) -> Result<LoadedMark, EtcdOpenError> {
+    let unreadable = |what: &str| EtcdOpenError::Unreadable {
         key: String::from_utf8_lossy(kv.key()).into_owned(),
         what: what.to_owned(),
     };
@@ -193,34 +198,34 @@ fn stored(keys: &Keys, kv: &KeyValue) -> Result<Stored, OpenError> {
         .name(kv.key())
         .ok_or_else(|| unreadable("it is not the key of a mark"))?;
     let name = std::str::from_utf8(name).map_err(|_| unreadable("the resource's name is not UTF-8"))?;
-    Ok(Stored {
+    Ok(LoadedMark {
         name: name.to_owned(),
         mark: values::read_key(kv, values::read_mark)?,
         revision: kv.mod_revision(),
     })
 }
 
-/// Reads all marks at the revision `at_least` or later. Tries again until this succeeds. `see` gets the key of each.
+/// Reads all marks at the revision `at_least` or later. Tries again until this succeeds. `on_mark` gets the key of each.
 ///
 /// If etcd compacts that revision away meanwhile, the rest is read at a later one. That is safe, because only
 /// the owner writes marks, so they are the same at both revisions.
 pub(super) async fn all_marks(
-    cluster: &Cluster,
+    cluster: &EtcdCluster,
     at_least: i64,
-    mut see: impl FnMut(&KeyValue),
-) -> Result<Vec<Stored>, OpenError> {
+    mut on_mark: impl FnMut(&KeyValue),
+) -> Result<Vec<LoadedMark>, EtcdOpenError> {
     let start = cluster.keys.mark("").into_bytes();
-    let end = after_all_that_start_with(&start);
-    let mut pages = Pages::new(cluster, (start, end), usize::MAX, at_least);
-    let mut pause = Pause::new(PAUSE_MIN, PAUSE_MAX);
+    let end = prefix_range_end(&start);
+    let mut pages = KeyPages::new(cluster, (start, end), usize::MAX, at_least);
+    let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     let mut marks = Vec::new();
     loop {
         match pages.next().await {
             Ok(Some(page)) => {
                 for part in page.chunks(1000) {
                     for kv in part {
-                        marks.push(stored(&cluster.keys, kv)?);
-                        see(kv);
+                        marks.push(decode_mark(&cluster.keys, kv)?);
+                        on_mark(kv);
                     }
                     // This thread also renews the lease.
                     tokio::task::yield_now().await;
@@ -229,7 +234,7 @@ pub(super) async fn all_marks(
                 continue;
             }
             Ok(None) => return Ok(marks),
-            Err(Failure::Compacted) => match latest(cluster).await {
+            Err(EtcdError::Compacted) => match latest_revision(cluster).await {
                 Ok(latest) => {
                     pages.revision = latest.max(at_least);
                     continue;
@@ -243,33 +248,33 @@ pub(super) async fn all_marks(
 }
 
 /// All keys that start with `prefix`. The pages may be of different revisions.
-pub(super) async fn all_below(cluster: &Cluster, prefix: &str) -> Result<Vec<KeyValue>, Failure> {
-    let range = (prefix.into(), after_all_that_start_with(prefix.as_bytes()));
-    let (mut pages, mut found) = (Pages::new(cluster, range, usize::MAX, 0), Vec::new());
+pub(super) async fn all_below(cluster: &EtcdCluster, prefix: &str) -> Result<Vec<KeyValue>, EtcdError> {
+    let range = (prefix.into(), prefix_range_end(prefix.as_bytes()));
+    let (mut pages, mut found) = (KeyPages::new(cluster, range, usize::MAX, 0), Vec::new());
     while let Some(page) = pages.next().await? {
         found.extend(page);
     }
     Ok(found)
 }
 
-pub(super) async fn latest(cluster: &Cluster) -> Result<i64, Failure> {
+pub(super) async fn latest_revision(cluster: &EtcdCluster) -> Result<i64, EtcdError> {
     Ok(cluster.get(cluster.keys.marker(), None).await?.origin()?.revision)
 }
 
 /// Up to `limit` marks whose names start with `prefix` and come after `after_name`.
 pub(super) async fn scan(
-    cluster: &Cluster,
+    cluster: &EtcdCluster,
     (prefix, after_name): (&str, Option<&str>),
     limit: usize,
     revision: i64,
-) -> Result<NamedMarks, ReadError> {
+) -> Result<NamedMarks, EtcdReadError> {
     let start = cluster.keys.mark(prefix).into_bytes();
-    let (prefix_len, end) = (start.len(), after_all_that_start_with(&start));
+    let (prefix_len, end) = (start.len(), prefix_range_end(&start));
     let start = match after_name {
         Some(name) if name >= prefix => after(cluster.keys.mark(name).as_bytes()),
         Some(_) | None => start,
     };
-    let mut pages = Pages::new(cluster, (start, end), limit, revision);
+    let mut pages = KeyPages::new(cluster, (start, end), limit, revision);
     let mut found = Vec::new();
     if pages.wanted <= PAGE_MIN && !pages.ended {
         add_marks(&mut found, &small_page(pages, prefix_len).await?, &cluster.keys)?;
@@ -284,16 +289,16 @@ pub(super) async fn scan(
     Ok(found)
 }
 
-fn add_marks(found: &mut NamedMarks, page: &[KeyValue], keys: &Keys) -> Result<(), OpenError> {
+fn add_marks(found: &mut NamedMarks, page: &[KeyValue], keys: &PrefixKeys) -> Result<(), EtcdOpenError> {
     for kv in page {
-        let stored = stored(keys, kv)?;
+        let stored = decode_mark(keys, kv)?;
         found.push((stored.name, stored.mark));
     }
     Ok(())
 }
 
 /// Reads the wanted keys in narrow ranges. Remembers the width, because a list asks for the next page soon.
-async fn small_page(pages: Pages<'_>, prefix_len: usize) -> Result<Vec<KeyValue>, Failure> {
+async fn small_page(pages: KeyPages<'_>, prefix_len: usize) -> Result<Vec<KeyValue>, EtcdError> {
     let (cluster, wanted) = (pages.cluster, pages.wanted);
     let mut pages = SmallPages::of(pages, prefix_len, cluster.shared_len.load(Relaxed));
     let (mut found, mut left) = (Vec::new(), wanted);
@@ -314,12 +319,12 @@ async fn small_page(pages: Pages<'_>, prefix_len: usize) -> Result<Vec<KeyValue>
 
 /// The latest `limit` resets, the newest first.
 pub(super) async fn audit_trail(
-    cluster: &Cluster,
+    cluster: &EtcdCluster,
     limit: usize,
     revision: i64,
-) -> Result<Vec<AuditEntry>, ReadError> {
+) -> Result<Vec<AuditEntry>, EtcdReadError> {
     // The whole trail is read from its beginning: for the newest entries etcd reads and sorts all of them too.
-    let mut pages = Pages::new(cluster, cluster.keys.audits(), usize::MAX, revision);
+    let mut pages = KeyPages::new(cluster, cluster.keys.audits(), usize::MAX, revision);
     let mut found = Vec::new();
     while let Some(page) = pages.next().await? {
         for kv in &page {
@@ -333,7 +338,7 @@ pub(super) async fn audit_trail(
 }
 
 /// The number that the next entry of the audit trail gets.
-pub(super) async fn next_audit(cluster: &Cluster) -> Result<u64, Failure> {
+pub(super) async fn next_audit(cluster: &EtcdCluster) -> Result<u64, EtcdError> {
     let (start, end) = cluster.keys.audits();
     let options = GetOptions::new()
         .with_range(end)

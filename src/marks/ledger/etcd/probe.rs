@@ -8,24 +8,24 @@ use std::time::{Duration, Instant};
 use etcd_client::{Compare, CompareOp, Txn, TxnOp};
 use parking_lot::Mutex;
 
-use super::cluster::{Answer, Cluster};
-use super::failure::Failure;
-use super::history::History;
-use super::route::Route;
+use super::cluster::{EtcdCluster, EtcdResponse};
+use super::error::EtcdError;
+use super::history::KnownHistory;
+use super::member_choice::MemberCursor;
 use super::settings::DEADLINE;
 
 #[derive(Default, Debug)]
-pub(super) struct Probe {
+pub(super) struct WriteProbe {
     /// The latest outcome, and when it came.
-    latest: Mutex<Option<(Result<(), Failure>, Instant)>>,
+    latest: Mutex<Option<(Result<(), EtcdError>, Instant)>>,
     /// The time since any member's last answer. It grows in ticks, so that a pause of this process doesn't count.
     silence: Mutex<Duration>,
     is_silent: AtomicBool,
 }
 
-impl Probe {
+impl WriteProbe {
     /// Why etcd takes no write, if it takes none.
-    pub(super) fn trouble(&self) -> Option<String> {
+    pub(super) fn last_error(&self) -> Option<String> {
         match &*self.latest.lock() {
             None => Some("etcd has not answered yet".to_owned()),
             Some((Err(failure), _)) => Some(failure.to_string()),
@@ -41,20 +41,20 @@ impl Probe {
     }
 
     /// Never returns.
-    pub(super) async fn run(self: Arc<Self>, cluster: Arc<Cluster>) {
-        let mut route = Route::new(&cluster);
+    pub(super) async fn run(self: Arc<Self>, cluster: Arc<EtcdCluster>) {
+        let mut cursor = MemberCursor::new(&cluster);
         loop {
             let mut outcome = Ok(());
-            route.follow();
-            for _ in cluster.order() {
-                outcome = self.ask(&cluster, route.at()).await;
+            cursor.follow_preferred();
+            for _ in cluster.members_in_order() {
+                outcome = self.probe_member(&cluster, cursor.at()).await;
                 match &outcome {
-                    Err(failure) if !failure.is_of_the_cluster() => route.skip(),
+                    Err(failure) if !failure.is_cluster_wide() => cursor.skip(),
                     Ok(()) | Err(_) => break,
                 }
             }
             if outcome.is_ok() {
-                route.keep();
+                cursor.prefer_current();
             }
             *self.latest.lock() = Some((outcome, Instant::now()));
             tokio::time::sleep(PAUSE).await;
@@ -63,11 +63,11 @@ impl Probe {
 
     /// Measures etcd's silence. Never returns.
     ///
-    /// An election loses requests, and [`Probe::run`] waits long for each. So while an answer is overdue, this asks
+    /// An election loses requests, and [`WriteProbe::run`] waits long for each. So while an answer is overdue, this asks
     /// one member after the other, and waits for none.
-    pub(super) async fn watch_silence(self: Arc<Self>, cluster: Arc<Cluster>) {
+    pub(super) async fn watch_silence(self: Arc<Self>, cluster: Arc<EtcdCluster>) {
         // After its time for each member, a request fails in any case.
-        let all_deadlines: Duration = cluster.order().map(|_| DEADLINE).sum();
+        let all_deadlines: Duration = cluster.members_in_order().map(|_| DEADLINE).sum();
         let limit = SILENCE_MAX.min(PAUSE + all_deadlines);
         for at in (0..cluster.settings.endpoints.len()).cycle() {
             tokio::time::sleep(TICK).await;
@@ -77,14 +77,14 @@ impl Probe {
             if *silence > OVERDUE {
                 let (probe, cluster) = (Arc::clone(&self), Arc::clone(&cluster));
                 // It ends within `DEADLINE`.
-                tokio::task::spawn_local(async move { probe.ask(&cluster, at).await });
+                tokio::task::spawn_local(async move { probe.probe_member(&cluster, at).await });
             }
         }
     }
 
-    async fn ask(&self, cluster: &Cluster, at: usize) -> Result<(), Failure> {
+    async fn probe_member(&self, cluster: &EtcdCluster, at: usize) -> Result<(), EtcdError> {
         let outcome = Box::pin(write_nothing(cluster, at)).await;
-        if !outcome.as_ref().is_err_and(Failure::is_unanswered) {
+        if !outcome.as_ref().is_err_and(EtcdError::is_unanswered) {
             *self.silence.lock() = Duration::ZERO;
             self.is_silent.store(false, Ordering::Relaxed);
         }
@@ -93,13 +93,14 @@ impl Probe {
 }
 
 /// A write whose condition never holds. It needs a majority, the rights and room, but makes no revision.
-async fn write_nothing(cluster: &Cluster, at: usize) -> Result<(), Failure> {
+async fn write_nothing(cluster: &EtcdCluster, at: usize) -> Result<(), EtcdError> {
     let key = cluster.keys.at("nothing:");
     let never = Txn::new().when([Compare::version(&*key, CompareOp::Less, 0)]);
     let write = never.and_then([TxnOp::put(key, "", None)]);
     let before = cluster.history.lock().latest();
-    let answer = cluster.on(at, DEADLINE, async |mut client| client.txn(write.clone()).await);
-    History::allows(before, answer.await?.origin()?).map_err(Failure::Foreign)
+    let response =
+        cluster.request_unchecked(at, DEADLINE, async |mut client| client.txn(write.clone()).await);
+    KnownHistory::allows(before, response.await?.origin()?).map_err(EtcdError::ForeignHistory)
 }
 
 const PAUSE: Duration = Duration::from_secs(1);

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::marks::ledger::{Mark, RaiseRecord};
-use crate::observe::events::{Actor, LastRaise};
-use crate::observe::statement::{Statement, readable};
+use crate::observe::events::{LastRaise, RaiseSource};
+use crate::observe::statement::{ClientStatement, readable};
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct RaiserValue {
@@ -42,9 +42,9 @@ impl RaiserValue {
     /// The record for the token of this mark. `None` if `by` is of a kind that this version doesn't know.
     pub(super) fn record(&self, mark: Mark) -> Option<RaiseRecord> {
         let by = match &*self.by {
-            "operator" => Actor::Operator,
-            "watch" => Actor::Watch,
-            address => Actor::Client(address.parse().ok()?),
+            "operator" => RaiseSource::Operator,
+            "watch" => RaiseSource::Watch,
+            address => RaiseSource::Client(address.parse().ok()?),
         };
         let [says, says_lock, login] =
             [&self.says, &self.says_lock, &self.login].map(|text| text.as_deref().unwrap_or_default());
@@ -56,7 +56,7 @@ impl RaiserValue {
                 at_ms: self.at_ms,
             },
             gate: self.gate.as_deref().and_then(readable).map(Arc::from),
-            statement: Statement::of(says, says_lock, login),
+            statement: ClientStatement::of(says, says_lock, login),
         })
     }
 }

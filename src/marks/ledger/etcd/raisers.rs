@@ -6,10 +6,10 @@ use std::sync::Arc;
 use etcd_client::KeyValue;
 use serde::Deserialize;
 
-use super::cluster::Cluster;
+use super::cluster::EtcdCluster;
 use super::raiser_value::RaiserValue;
-use super::values::{Keys, json, mark_of};
-use crate::marks::ledger::{LATEST_RAISES, RaiseRecord, RaisedBy, StoreError};
+use super::values::{PrefixKeys, json, mark_of};
+use crate::marks::ledger::{LATEST_RAISES, LedgerError, RaiseRecord, RaisedBy};
 
 /// The members that marks and wants have in common.
 #[derive(Deserialize)]
@@ -32,9 +32,9 @@ pub(super) fn bytes(raised_by: Option<&RaiseRecord>) -> usize {
 }
 
 /// Reads the raiser of a resource's mark from etcd.
-pub(super) async fn fetch(cluster: &Cluster, name: &str) -> Result<RaisedBy, StoreError> {
+pub(super) async fn fetch(cluster: &EtcdCluster, name: &str) -> Result<RaisedBy, LedgerError> {
     let found = cluster.get(cluster.keys.mark(name), None).await;
-    let found = found.map_err(|failure| failure.told())?;
+    let found = found.map_err(|failure| failure.to_ledger_error())?;
     Ok(found.kvs().first().and_then(|kv| read_raiser(kv.value())))
 }
 
@@ -46,7 +46,7 @@ pub(super) struct NewestMarks {
 }
 
 impl NewestMarks {
-    pub(super) fn see(&mut self, kv: &KeyValue) {
+    pub(super) fn add(&mut self, kv: &KeyValue) {
         self.seen += 1;
         self.marks.insert((kv.mod_revision(), self.seen), kv.clone());
         if self.marks.len() > LATEST_RAISES {
@@ -55,7 +55,7 @@ impl NewestMarks {
     }
 
     /// Their resources and raisers, the oldest first.
-    pub(super) fn raisers(self, keys: &Keys) -> Vec<(String, Arc<RaiseRecord>)> {
+    pub(super) fn raisers(self, keys: &PrefixKeys) -> Vec<(String, Arc<RaiseRecord>)> {
         let raisers = self.marks.into_values().filter_map(|kv| {
             let name = std::str::from_utf8(keys.name(kv.key())?).ok()?;
             Some((name.to_owned(), read_raiser(kv.value())?))
@@ -70,8 +70,8 @@ mod tests {
     use crate::base::{Token, TokenFormat};
     use crate::marks::ledger::Mark;
     use crate::marks::ledger::etcd::values::{read_mark, write_mark};
-    use crate::observe::events::{Actor, LastRaise};
-    use crate::observe::statement::Statement;
+    use crate::observe::events::{LastRaise, RaiseSource};
+    use crate::observe::statement::ClientStatement;
 
     const MARK: Mark = Mark {
         token: Token(7),
@@ -87,16 +87,16 @@ mod tests {
     #[test]
     fn each_kind_of_raiser_is_read_back_from_a_value_of_format_1() {
         for by in [
-            Actor::Watch,
-            Actor::Operator,
-            Actor::Client("::1".parse().unwrap()),
+            RaiseSource::Watch,
+            RaiseSource::Operator,
+            RaiseSource::Client("::1".parse().unwrap()),
         ] {
             let record = RaiseRecord {
                 token: MARK.token,
                 format: MARK.format,
                 raise: LastRaise { by, at_ms: 2 },
                 gate: Some("host:1".into()),
-                statement: Statement::of(&"é\"".repeat(999), "", "app"),
+                statement: ClientStatement::of(&"é\"".repeat(999), "", "app"),
             };
             let value = write_mark(&MARK, Some(&record));
             assert!(value.starts_with(br#"{"format":1,"#));
@@ -119,6 +119,6 @@ mod tests {
         let value = with_raiser(r#"{"by":"watch","at_ms":1,"gate":"a\n","says":"b\u001b"}"#);
         let record = read_raiser(&value).unwrap();
         assert_eq!(record.gate.as_deref(), Some("a�"));
-        assert_eq!(record.statement, Statement::of("b�", "", ""));
+        assert_eq!(record.statement, ClientStatement::of("b�", "", ""));
     }
 }

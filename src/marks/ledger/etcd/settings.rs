@@ -2,20 +2,17 @@
 
 use std::time::Duration;
 
-use super::OpenError;
-use crate::base::pause::Pause;
+use super::EtcdOpenError;
+use crate::base::backoff::Backoff;
 use crate::clients::etcd;
 use crate::clients::tls::ServiceTls;
-/// Certificates for connections to etcd. The files are read again for each connection, so that renewed ones
-/// need no restart.
-pub use crate::config::EtcdTls as Tls;
-use crate::config::{Password, read_secret};
+use crate::config::{EtcdTls, PasswordSource, read_secret};
 use crate::marks::ledger::SettleAfter;
-use crate::net::ClientFiles;
+use crate::net::ClientTlsFiles;
 
-/// The settings of an [`super::Agent`].
+/// The settings of an [`super::EtcdAgent`].
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct EtcdLedgerSettings {
     /// The URL of each member: either all are `http://HOST:PORT`, or all are `https://HOST:PORT`.
     pub endpoints: Vec<String>,
     /// The prefix of all keys, with a slash at its end. Only the instances of one gate may share it.
@@ -23,9 +20,9 @@ pub struct Settings {
     /// The lease on the owner's key, in whole seconds. etcd may make it longer.
     pub owner_ttl: Duration,
     /// The user to log in as.
-    pub login: Option<Login>,
+    pub login: Option<EtcdLedgerLogin>,
     /// The certificates for `https` endpoints.
-    pub tls: Option<Tls>,
+    pub tls: Option<EtcdTls>,
     /// How long a write may still take effect after the end of this instance (A4).
     pub settle_after: SettleAfter,
     /// The name of this instance for people: host and process.
@@ -34,17 +31,17 @@ pub struct Settings {
 
 /// A user of etcd. The password's file is read again for each login, so that a new password needs no restart.
 #[derive(Clone, Debug)]
-pub struct Login {
+pub struct EtcdLedgerLogin {
     /// The user's name.
     pub username: String,
     /// The password, or the file that holds it.
-    pub password: Password,
+    pub password: PasswordSource,
 }
 
-impl Settings {
+impl EtcdLedgerSettings {
     /// Finds settings that can't be used.
-    pub(super) fn check(&self) -> Result<(), OpenError> {
-        let wrong = |what: String| Err(OpenError::Settings(what));
+    pub(super) fn check(&self) -> Result<(), EtcdOpenError> {
+        let wrong = |what: String| Err(EtcdOpenError::Settings(what));
         if self.endpoints.is_empty() {
             return wrong("there is no endpoint; name at least one, like http://127.0.0.1:2379".to_owned());
         }
@@ -91,30 +88,30 @@ impl Settings {
     }
 
     /// The pauses between renewals that fail. They too are so short that several fit into one lease.
-    pub(super) fn renewal_pauses(&self) -> Pause {
-        Pause::new(PAUSE_MIN, (self.owner_ttl / 10).clamp(PAUSE_MIN, PAUSE_MAX))
+    pub(super) fn renewal_pauses(&self) -> Backoff {
+        Backoff::new(PAUSE_MIN, (self.owner_ttl / 10).clamp(PAUSE_MIN, PAUSE_MAX))
     }
 }
 
-impl Login {
+impl EtcdLedgerLogin {
     pub(super) fn password(&self) -> Result<String, String> {
         match &self.password {
-            Password::Given(secret) => Ok(secret.reveal().to_owned()),
-            Password::File(path) => Ok(read_secret(path)?.reveal().to_owned()),
+            PasswordSource::Given(secret) => Ok(secret.reveal().to_owned()),
+            PasswordSource::File(path) => Ok(read_secret(path)?.reveal().to_owned()),
         }
     }
 }
 
-impl Tls {
+impl EtcdTls {
     fn check(self, alpn: &'static str) -> Result<ServiceTls, String> {
-        let files = ClientFiles {
+        let files = ClientTlsFiles {
             ca: self.ca_file,
             pair: self.pair,
             alpn: Some(alpn),
         };
         let tls = etcd::tls(files, self.server_name);
         tls.load()
-            .map_err(|unfit| format!("store.tls.{}: {unfit}", unfit.key))?;
+            .map_err(|invalid| format!("store.tls.{}: {invalid}", invalid.key))?;
         Ok(tls)
     }
 }

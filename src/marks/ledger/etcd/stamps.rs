@@ -5,13 +5,13 @@
 //! that put has the key at a lower revision, or not at all.
 //!
 //! Later writes can't hide that. Only one process puts the key, and each of its writes demands its newest stamp.
-//! Unlike `owner` and `turn:ID`, the key outlasts a tenure. It is deleted only if [`KEPT`] others are newer.
+//! Unlike `owner` and `turn:ID`, the key outlasts a tenure. It is deleted only if [`STAMPS_KEPT`] others are newer.
 
 use std::cmp::Reverse;
 
 use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, TxnOp};
 
-use super::values::Keys;
+use super::values::PrefixKeys;
 
 /// A key `stamp:ID`, and a revision at which it was written.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -22,51 +22,51 @@ pub(super) struct Stamp {
 
 impl Stamp {
     /// Verifies that etcd has this put of the key, or a later one.
-    pub(super) fn is_there(&self) -> Compare {
+    pub(super) fn exists_comparison(&self) -> Compare {
         Compare::mod_revision(self.key.clone(), CompareOp::Greater, self.revision - 1)
     }
 }
 
 /// All stamps of a prefix at one revision, the newest first.
 #[derive(Clone, Debug)]
-pub(super) struct Stamps(Vec<Stamp>);
+pub(super) struct StampList(Vec<Stamp>);
 
 /// etcd lacks a stamp.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the write of revision {revision} is missing: an older copy was restored, or keys were deleted")]
-pub(super) struct Undone {
+pub(super) struct RollbackError {
     pub(super) revision: i64,
 }
 
-impl Stamps {
-    pub(super) fn reading(keys: &Keys) -> TxnOp {
+impl StampList {
+    pub(super) fn read_operation(keys: &PrefixKeys) -> TxnOp {
         TxnOp::get(keys.stamp(""), Some(GetOptions::new().with_prefix()))
     }
 
-    /// Takes the answer to [`Stamps::reading`].
-    pub(super) fn read(found: &[KeyValue]) -> Stamps {
-        Stamps::sorted(found.iter().map(|kv| Stamp {
+    /// Takes the answer to [`StampList::read_operation`].
+    pub(super) fn read(found: &[KeyValue]) -> StampList {
+        StampList::sorted(found.iter().map(|kv| Stamp {
             key: kv.key().to_vec(),
             revision: kv.mod_revision(),
         }))
     }
 
-    fn sorted(stamps: impl Iterator<Item = Stamp>) -> Stamps {
+    fn sorted(stamps: impl Iterator<Item = Stamp>) -> StampList {
         let mut stamps: Vec<Stamp> = stamps.collect();
         stamps.sort_by_key(|stamp| Reverse(stamp.revision));
-        Stamps(stamps)
+        StampList(stamps)
     }
 
     /// Whether these can come after the known stamp. A stale read fails too, so the caller must rule that out.
-    pub(super) fn follow(&self, known: Option<&Stamp>) -> Result<(), Undone> {
+    pub(super) fn check_against(&self, known: Option<&Stamp>) -> Result<(), RollbackError> {
         let Some(Stamp { key, revision }) = known else {
             return Ok(());
         };
         let same_key = self.0.iter().find(|stamp| stamp.key == *key);
         // The key may be missing only if all stamps that are kept are newer.
-        match same_key.or(self.0.get(KEPT - 1)) {
+        match same_key.or(self.0.get(STAMPS_KEPT - 1)) {
             Some(found) if found.revision >= *revision => Ok(()),
-            Some(_) | None => Err(Undone { revision: *revision }),
+            Some(_) | None => Err(RollbackError { revision: *revision }),
         }
     }
 
@@ -76,16 +76,16 @@ impl Stamps {
 
     /// The stamps that may be deleted.
     pub(super) fn surplus(&self) -> &[Stamp] {
-        self.0.get(KEPT..).unwrap_or_default()
+        self.0.get(STAMPS_KEPT..).unwrap_or_default()
     }
 }
 
 /// A later version must not keep fewer. A gate of this version would take the deletion for a restore.
-const KEPT: usize = 32;
+const STAMPS_KEPT: usize = 32;
 
 #[cfg(test)]
 mod tests {
-    use super::{Stamp, Stamps, Undone};
+    use super::{RollbackError, Stamp, StampList};
 
     fn stamp(process: u8, revision: i64) -> Stamp {
         let key = vec![process];
@@ -99,11 +99,14 @@ mod tests {
 
     #[test]
     fn writes_of_other_processes_hide_no_older_stamp() {
-        let found = Stamps::sorted(others(40).chain([stamp(0, 7)]));
-        assert_eq!(found.follow(None), Ok(()));
-        assert_eq!(found.follow(Some(&stamp(0, 6))), Ok(()));
-        assert_eq!(found.follow(Some(&stamp(0, 7))), Ok(()));
-        assert_eq!(found.follow(Some(&stamp(0, 8))), Err(Undone { revision: 8 }));
+        let found = StampList::sorted(others(40).chain([stamp(0, 7)]));
+        assert_eq!(found.check_against(None), Ok(()));
+        assert_eq!(found.check_against(Some(&stamp(0, 6))), Ok(()));
+        assert_eq!(found.check_against(Some(&stamp(0, 7))), Ok(()));
+        assert_eq!(
+            found.check_against(Some(&stamp(0, 8))),
+            Err(RollbackError { revision: 8 })
+        );
     }
 
     #[test]
@@ -111,10 +114,12 @@ mod tests {
         for (count, revision, is_surplus) in [(0, 7, false), (31, 7, false), (32, 7, true), (40, 999, false)]
         {
             let known = stamp(0, revision);
-            let before = Stamps::sorted(others(count).chain([known.clone()]));
+            let before = StampList::sorted(others(count).chain([known.clone()]));
             assert_eq!(before.surplus().contains(&known), is_surplus);
             assert_eq!(
-                Stamps::sorted(others(count)).follow(Some(&known)).is_ok(),
+                StampList::sorted(others(count))
+                    .check_against(Some(&known))
+                    .is_ok(),
                 is_surplus
             );
         }

@@ -7,14 +7,14 @@ use etcd_client::KeyValue;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::OpenError;
+use super::EtcdOpenError;
 use super::raiser_value::RaiserValue;
 use crate::base::{Token, TokenFormat};
-use crate::decide::owner::Marker;
-use crate::decide::proof::{Session, SessionRecord};
+use crate::decide::owner::RunMarker;
+use crate::decide::proof::{SessionRecord, StoreSession};
 use crate::decide::rules::NamePattern;
 use crate::locks::random_id;
-use crate::marks::ledger::{Audit, AuditEntry, Floor, Floors, Mark, RaiseRecord, ms_up};
+use crate::marks::ledger::{AuditEntry, Floor, Floors, Mark, RaiseRecord, ResetAudit, ceil_millis};
 
 /// The format of the values: the oldest version of the format whose readers understand all of it. A new field
 /// that older readers may ignore keeps the number, so that an older and a newer instance can hand over to
@@ -32,14 +32,14 @@ pub const NAME_BYTES_MAX: usize = 128 * 1024;
 
 /// The keys below one prefix.
 #[derive(Clone, Debug)]
-pub struct Keys {
+pub struct PrefixKeys {
     prefix: String,
 }
 
-impl Keys {
+impl PrefixKeys {
     /// The keys below `prefix`, which ends with a slash.
-    pub fn below(prefix: &str) -> Keys {
-        Keys {
+    pub fn below(prefix: &str) -> PrefixKeys {
+        PrefixKeys {
             prefix: prefix.to_owned(),
         }
     }
@@ -98,7 +98,7 @@ impl Keys {
     /// The range of keys that holds the audit trail: its start, and the key after its end.
     pub fn audits(&self) -> (Vec<u8>, Vec<u8>) {
         let start = format!("{}audit/", self.prefix).into_bytes();
-        let end = after_all_that_start_with(&start);
+        let end = prefix_range_end(&start);
         (start, end)
     }
 
@@ -112,7 +112,7 @@ impl Keys {
 }
 
 /// The first key after all keys that start with `prefix`.
-pub fn after_all_that_start_with(prefix: &[u8]) -> Vec<u8> {
+pub fn prefix_range_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
         if last < u8::MAX {
@@ -151,12 +151,12 @@ pub struct MarkerValue {
 }
 
 impl MarkerValue {
-    pub fn new(marker: Marker, owner_ttl: Duration, by: &str, at_ms: u64) -> MarkerValue {
+    pub fn new(marker: RunMarker, owner_ttl: Duration, by: &str, at_ms: u64) -> MarkerValue {
         MarkerValue {
             format: FORMAT,
             clean: marker.clean,
-            settle_after_ms: ms_up(marker.settle_after),
-            owner_ttl_ms: Some(ms_up(owner_ttl)),
+            settle_after_ms: ceil_millis(marker.settle_after),
+            owner_ttl_ms: Some(ceil_millis(owner_ttl)),
             by: by.to_owned(),
             at_ms,
         }
@@ -166,8 +166,8 @@ impl MarkerValue {
         self.owner_ttl_ms.map(Duration::from_millis)
     }
 
-    pub fn marker(&self) -> Marker {
-        Marker {
+    pub fn marker(&self) -> RunMarker {
+        RunMarker {
             clean: self.clean,
             settle_after: Duration::from_millis(self.settle_after_ms),
         }
@@ -192,7 +192,7 @@ impl IdentityValue {
     pub fn new(cluster: u64, at_ms: u64) -> IdentityValue {
         IdentityValue {
             format: FORMAT,
-            cluster: shown_cluster(cluster),
+            cluster: format_cluster_id(cluster),
             adoption: random_id(),
             earlier: Vec::new(),
             at_ms,
@@ -201,12 +201,12 @@ impl IdentityValue {
 
     /// The same prefix, belonging to no cluster. Gates of all versions refuse it until it is adopted.
     pub(super) fn disowned(self) -> IdentityValue {
-        let cluster = shown_cluster(0);
+        let cluster = format_cluster_id(0);
         IdentityValue { cluster, ..self }
     }
 
     pub(super) fn is_disowned(&self) -> bool {
-        self.cluster == shown_cluster(0)
+        self.cluster == format_cluster_id(0)
     }
 
     /// The same prefix, adopted in `cluster`.
@@ -223,7 +223,7 @@ impl IdentityValue {
 
 /// The value of `mark/NAME`.
 #[derive(Serialize, Deserialize)]
-struct MarkValue {
+struct StoredMarkValue {
     format: u32,
     token: String,
     token_format: String,
@@ -268,7 +268,7 @@ struct AuditValue {
 }
 
 pub(super) fn write_mark(mark: &Mark, raised_by: Option<&RaiseRecord>) -> Vec<u8> {
-    json(&MarkValue {
+    json(&StoredMarkValue {
         format: FORMAT,
         token: mark.format.show(mark.token).to_string(),
         token_format: mark.format.as_str().to_owned(),
@@ -277,8 +277,8 @@ pub(super) fn write_mark(mark: &Mark, raised_by: Option<&RaiseRecord>) -> Vec<u8
     })
 }
 
-pub fn read_mark(value: &[u8]) -> Result<Mark, DecodeError> {
-    let value: MarkValue = read(value)?;
+pub fn read_mark(value: &[u8]) -> Result<Mark, ValueDecodeError> {
+    let value: StoredMarkValue = read(value)?;
     mark_of(&value.token, &value.token_format, value.raised_at_ms)
 }
 
@@ -295,22 +295,23 @@ pub fn write_floors(floors: &Floors) -> Vec<u8> {
     })
 }
 
-pub fn read_floors(value: &[u8]) -> Result<Floors, DecodeError> {
+pub fn read_floors(value: &[u8]) -> Result<Floors, ValueDecodeError> {
     let mut floors = Floors::default();
     for value in read_up_to::<FloorsValue>(FORMAT_FLOORS, value)?.floors {
-        let pattern = NamePattern::parse(&value.pattern)
-            .ok_or_else(|| DecodeError::Unreadable(format!("{:?} is not a valid pattern", value.pattern)))?;
+        let pattern = NamePattern::parse(&value.pattern).ok_or_else(|| {
+            ValueDecodeError::Unreadable(format!("{:?} is not a valid pattern", value.pattern))
+        })?;
         let mark = mark_of(&value.token, &value.token_format, value.raised_at_ms)?;
         floors.raise(&Floor { pattern, mark });
     }
     Ok(floors)
 }
 
-pub fn read_marker(value: &[u8]) -> Result<MarkerValue, DecodeError> {
+pub fn read_marker(value: &[u8]) -> Result<MarkerValue, ValueDecodeError> {
     let marker: MarkerValue = read_up_to(FORMAT_ALL, value)?;
     match marker.format {
         FORMAT | FORMAT_ALL => Ok(marker),
-        other => Err(DecodeError::Format(other.into())),
+        other => Err(ValueDecodeError::Format(other.into())),
     }
 }
 
@@ -322,22 +323,22 @@ struct SessionValue {
     record: SessionRecord,
 }
 
-pub fn write_session(session: &Session) -> Vec<u8> {
+pub fn write_session(session: &StoreSession) -> Vec<u8> {
     json(&SessionValue {
         format: FORMAT,
         record: session.clone().into(),
     })
 }
 
-pub fn read_session(value: &[u8]) -> Result<SessionRecord, DecodeError> {
+pub fn read_session(value: &[u8]) -> Result<SessionRecord, ValueDecodeError> {
     Ok(read::<SessionValue>(value)?.record)
 }
 
-pub fn read_identity(value: &[u8]) -> Result<IdentityValue, DecodeError> {
+pub fn read_identity(value: &[u8]) -> Result<IdentityValue, ValueDecodeError> {
     read_up_to(FORMAT_FLOORS, value)
 }
 
-pub fn write_reset(name: &str, mark: &Mark, audit: &Audit) -> Vec<u8> {
+pub fn write_reset(name: &str, mark: &Mark, audit: &ResetAudit) -> Vec<u8> {
     json(&AuditValue {
         format: FORMAT,
         kind: "reset".to_owned(),
@@ -363,18 +364,22 @@ pub fn write_adoption(reason: &str, by: &str, at_ms: u64) -> Vec<u8> {
 }
 
 /// An entry of the audit trail; `None` if it records an adoption.
-pub fn read_audit(sequence: u64, value: &[u8]) -> Result<Option<AuditEntry>, DecodeError> {
+pub fn read_audit(sequence: u64, value: &[u8]) -> Result<Option<AuditEntry>, ValueDecodeError> {
     let value: AuditValue = read(value)?;
     match value.kind.as_str() {
         "adopt" => return Ok(None),
         "reset" => {}
-        other => return Err(DecodeError::Unreadable(format!("the kind {other:?} is unknown"))),
+        other => {
+            return Err(ValueDecodeError::Unreadable(format!(
+                "the kind {other:?} is unknown"
+            )));
+        }
     }
     Ok(Some(AuditEntry {
         sequence,
         mark: mark_of(&value.token, &value.token_format, value.at_ms)?,
         name: value.name,
-        audit: Audit {
+        audit: ResetAudit {
             from: value.from,
             reason: value.reason,
             by: value.by,
@@ -382,11 +387,11 @@ pub fn read_audit(sequence: u64, value: &[u8]) -> Result<Option<AuditEntry>, Dec
     }))
 }
 
-pub fn mark_of(token: &str, format: &str, raised_at_ms: u64) -> Result<Mark, DecodeError> {
+pub fn mark_of(token: &str, format: &str, raised_at_ms: u64) -> Result<Mark, ValueDecodeError> {
     let format = TokenFormat::named(format)
-        .ok_or_else(|| DecodeError::Unreadable(format!("the token format {format:?} is unknown")))?;
+        .ok_or_else(|| ValueDecodeError::Unreadable(format!("the token format {format:?} is unknown")))?;
     let token: Token = format.parse(token.as_bytes()).map_err(|_| {
-        DecodeError::Unreadable(format!("{token:?} is not a valid {} token", format.as_str()))
+        ValueDecodeError::Unreadable(format!("{token:?} is not a valid {} token", format.as_str()))
     })?;
     Ok(Mark {
         token,
@@ -397,7 +402,7 @@ pub fn mark_of(token: &str, format: &str, raised_at_ms: u64) -> Result<Mark, Dec
 
 /// Why a value can't be read.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum DecodeError {
+pub enum ValueDecodeError {
     /// The value has another format.
     Format(u64),
     /// fencegate doesn't write such values.
@@ -405,21 +410,21 @@ pub enum DecodeError {
 }
 
 #[derive(Deserialize)]
-struct Versioned {
+struct FormatField {
     format: u64,
 }
 
 /// Reads a value of this format, or of an older one. The number is read first, because everything else may
 /// look different in a newer format.
-pub fn read<T: DeserializeOwned>(value: &[u8]) -> Result<T, DecodeError> {
+pub fn read<T: DeserializeOwned>(value: &[u8]) -> Result<T, ValueDecodeError> {
     read_up_to(FORMAT, value)
 }
 
-pub fn read_up_to<T: DeserializeOwned>(newest: u32, value: &[u8]) -> Result<T, DecodeError> {
-    let unreadable = |error: serde_json::Error| DecodeError::Unreadable(error.to_string());
-    let versioned: Versioned = serde_json::from_slice(value).map_err(unreadable)?;
+pub fn read_up_to<T: DeserializeOwned>(newest: u32, value: &[u8]) -> Result<T, ValueDecodeError> {
+    let unreadable = |error: serde_json::Error| ValueDecodeError::Unreadable(error.to_string());
+    let versioned: FormatField = serde_json::from_slice(value).map_err(unreadable)?;
     if !(1..=u64::from(newest)).contains(&versioned.format) {
-        return Err(DecodeError::Format(versioned.format));
+        return Err(ValueDecodeError::Format(versioned.format));
     }
     serde_json::from_slice(value).map_err(unreadable)
 }
@@ -427,12 +432,12 @@ pub fn read_up_to<T: DeserializeOwned>(newest: u32, value: &[u8]) -> Result<T, D
 /// Reads the value of a key with one of the functions above. The error names the key.
 pub fn read_key<T>(
     kv: &KeyValue,
-    read: impl FnOnce(&[u8]) -> Result<T, DecodeError>,
-) -> Result<T, OpenError> {
+    read: impl FnOnce(&[u8]) -> Result<T, ValueDecodeError>,
+) -> Result<T, EtcdOpenError> {
     let key = || String::from_utf8_lossy(kv.key()).into_owned();
-    read(kv.value()).map_err(|flaw| match flaw {
-        DecodeError::Format(found) => OpenError::Version { key: key(), found },
-        DecodeError::Unreadable(what) => OpenError::Unreadable { key: key(), what },
+    read(kv.value()).map_err(|error| match error {
+        ValueDecodeError::Format(found) => EtcdOpenError::Version { key: key(), found },
+        ValueDecodeError::Unreadable(what) => EtcdOpenError::Unreadable { key: key(), what },
     })
 }
 
@@ -441,7 +446,7 @@ pub fn json<T: Serialize>(value: &T) -> Vec<u8> {
 }
 
 /// A cluster's id as `etcdctl --hex` shows it.
-pub fn shown_cluster(id: u64) -> String {
+pub fn format_cluster_id(id: u64) -> String {
     format!("{id:016x}")
 }
 
@@ -457,12 +462,12 @@ mod tests {
     use std::time::Duration;
 
     use super::{
-        DecodeError, IdentityValue, Keys, MarkerValue, after_all_that_start_with, read, read_audit,
+        IdentityValue, MarkerValue, PrefixKeys, ValueDecodeError, prefix_range_end, read, read_audit,
         read_mark, write_adoption, write_mark, write_reset,
     };
     use crate::base::{Token, TokenFormat};
-    use crate::decide::owner::Marker;
-    use crate::marks::ledger::{Audit, Mark};
+    use crate::decide::owner::RunMarker;
+    use crate::marks::ledger::{Mark, ResetAudit};
 
     fn mark() -> Mark {
         Mark {
@@ -475,7 +480,7 @@ mod tests {
     #[test]
     fn values_are_read_back() {
         assert_eq!(read_mark(&write_mark(&mark(), None)), Ok(mark()));
-        let audit = Audit {
+        let audit = ResetAudit {
             from: "9.9".into(),
             reason: "größer \" \n".into(),
             by: String::new(),
@@ -490,7 +495,7 @@ mod tests {
 
     #[test]
     fn a_wait_is_never_written_down_shorter() {
-        let marker = Marker {
+        let marker = RunMarker {
             clean: false,
             settle_after: Duration::from_nanos(1_000_001),
         };
@@ -500,8 +505,8 @@ mod tests {
 
     #[test]
     fn what_this_version_does_not_write_is_not_read() {
-        let flaw = |value: &str| read_mark(value.as_bytes()).unwrap_err();
-        assert_eq!(flaw(r#"{"format":2,"mark":"x"}"#), DecodeError::Format(2));
+        let error = |value: &str| read_mark(value.as_bytes()).unwrap_err();
+        assert_eq!(error(r#"{"format":2,"mark":"x"}"#), ValueDecodeError::Format(2));
         for bad in [
             "",
             "34",
@@ -511,7 +516,7 @@ mod tests {
             r#"{"format":1,"token":"1","token_format":"decimal","raised_at_ms":0}"#,
             r#"{"format":1,"token":1,"token_format":"integer","raised_at_ms":0}"#,
         ] {
-            assert!(matches!(flaw(bad), DecodeError::Unreadable(_)), "{bad}");
+            assert!(matches!(error(bad), ValueDecodeError::Unreadable(_)), "{bad}");
         }
     }
 
@@ -527,12 +532,12 @@ mod tests {
 
     #[test]
     fn keys_are_told_apart_and_ranges_end_behind_their_prefix() {
-        let keys = Keys::below("/fencegate/a/");
+        let keys = PrefixKeys::below("/fencegate/a/");
         assert_eq!(keys.name(keys.mark("x/y").as_bytes()), Some(&b"x/y"[..]));
         assert_eq!(keys.name(keys.owner().as_bytes()), None);
         assert_eq!(keys.sequence(keys.audit(12).as_bytes()), Some(12));
-        assert_eq!(after_all_that_start_with(b"a/"), b"a0");
-        assert_eq!(after_all_that_start_with(&[1, 0xff]), [2]);
-        assert_eq!(after_all_that_start_with(&[0xff]), [0]);
+        assert_eq!(prefix_range_end(b"a/"), b"a0");
+        assert_eq!(prefix_range_end(&[1, 0xff]), [2]);
+        assert_eq!(prefix_range_end(&[0xff]), [0]);
     }
 }

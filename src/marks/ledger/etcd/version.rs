@@ -4,24 +4,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::cluster::Cluster;
-use super::failure::Failure;
+use super::cluster::EtcdCluster;
+use super::error::EtcdError;
 use super::settings::DEADLINE;
-use crate::base::pause::Pause;
+use crate::base::backoff::Backoff;
 use crate::clients::versions::ServerVersion;
 use crate::clients::warnings::warn_if_old;
 
 /// Asks a member for its version until it answers, and warns if that version has the fault.
-pub(super) async fn check(cluster: Arc<Cluster>, at: usize) {
+pub(super) async fn check(cluster: Arc<EtcdCluster>, at: usize) {
     let endpoint = &cluster.settings.endpoints[at];
-    let mut pause = Pause::new(PAUSE_MIN, PAUSE_MAX);
+    let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     let status = loop {
         match cluster
-            .on(at, DEADLINE, async |mut client| client.status().await)
+            .request_unchecked(at, DEADLINE, async |mut client| client.status().await)
             .await
         {
             Ok(status) => break status,
-            Err(Failure::Denied(why)) => {
+            Err(EtcdError::Denied(why)) => {
                 return tracing::debug!(endpoint, why, "etcd doesn't tell its version");
             }
             Err(_) => tokio::time::sleep(pause.next()).await,

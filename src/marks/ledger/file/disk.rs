@@ -8,7 +8,7 @@
 //! fsync.
 //!
 //! Our page also has a place for the marker of a run that began without room for a commit: see
-//! [`Disk::mark_unclean`]. Otherwise that place declares the journal: see [`Disk::declare`].
+//! [`MarksFile::mark_unclean`]. Otherwise that place declares the journal: see [`MarksFile::declare`].
 //!
 //! The header gets format 3 before the first floor is written, and keeps it. Then the marker's place itself says
 //! whether there is a marker.
@@ -27,44 +27,44 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use redb::StorageBackend;
 
-use super::error::FileError;
+use super::error::MarksFileError;
 use super::record::{seal, unseal};
 
 /// An open store file. Its clones share the file.
 #[derive(Clone, Debug)]
-pub(super) struct Disk(Arc<Opened>);
+pub(super) struct MarksFile(Arc<OpenedFile>);
 
 #[derive(Debug)]
-struct Opened {
+struct OpenedFile {
     file: File,
     /// The first system call that failed.
-    fault: Mutex<Option<FileError>>,
+    fault: Mutex<Option<MarksFileError>>,
     /// The marker in our page, if it counts.
-    marker: Mutex<Option<Marker>>,
+    marker: Mutex<Option<PageMarker>>,
     /// Whether the header has [`VERSION_FLOORS`].
     has_floors: AtomicBool,
 }
 
 /// What our page says.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Header {
+pub(super) struct FirstPage {
     /// The number of the latest commit that was acknowledged.
     pub(super) witness: u64,
     /// The marker of a run that had no room for a commit.
-    pub(super) marker: Option<Marker>,
+    pub(super) marker: Option<PageMarker>,
     /// Whether the file may have floors.
     has_floors: bool,
 }
 
 /// Says that a run has begun and is not cleanly ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Marker {
+pub(super) struct PageMarker {
     /// The latest commit at that time. The marker counts until there is a later one.
     pub(super) sequence: u64,
     pub(super) settle_ms: u64,
 }
 
-impl Marker {
+impl PageMarker {
     /// Whether this is the declaration of the journal, which says nothing of a run's end.
     pub(super) fn is_declaration(self) -> bool {
         self.sequence == DECLARATION
@@ -76,10 +76,10 @@ impl Marker {
     }
 }
 
-impl Disk {
+impl MarksFile {
     /// Makes a new file with our page, and nothing of the embedded store yet.
-    pub(super) fn create(path: &Path) -> Result<Disk, FileError> {
-        let disk = Disk::locked(path, OpenOptions::new().create_new(true), "create it")?;
+    pub(super) fn create(path: &Path) -> Result<MarksFile, MarksFileError> {
+        let disk = MarksFile::locked(path, OpenOptions::new().create_new(true), "create it")?;
         let mut page = vec![0; PAGE];
         page[..TITLE].copy_from_slice(&header_bytes(VERSION));
         for slot in SLOTS {
@@ -90,39 +90,39 @@ impl Disk {
     }
 
     /// Opens an existing file.
-    pub(super) fn open(path: &Path) -> Result<Disk, FileError> {
-        Disk::locked(path, &mut OpenOptions::new(), "open it")
+    pub(super) fn open(path: &Path) -> Result<MarksFile, MarksFileError> {
+        MarksFile::locked(path, &mut OpenOptions::new(), "open it")
     }
 
     /// The lock on the file is needed beside that of the folder's lock file, because somebody could remove
     /// the latter.
-    fn locked(path: &Path, options: &mut OpenOptions, call: &str) -> Result<Disk, FileError> {
+    fn locked(path: &Path, options: &mut OpenOptions, call: &str) -> Result<MarksFile, MarksFileError> {
         let file = options
             .read(true)
             .write(true)
             .open(path)
-            .map_err(|e| FileError::from_write(call, &e))?;
+            .map_err(|e| MarksFileError::from_write(call, &e))?;
         lock(&file, File::try_lock)?;
-        Ok(Disk::new(file))
+        Ok(MarksFile::new(file))
     }
 
     /// Opens an existing file for reading. The file may be write-protected.
-    pub(super) fn open_to_look(path: &Path) -> Result<Disk, FileError> {
-        let file = File::open(path).map_err(|e| FileError::from_read("open it", &e))?;
+    pub(super) fn open_read_only(path: &Path) -> Result<MarksFile, MarksFileError> {
+        let file = File::open(path).map_err(|e| MarksFileError::from_read("open it", &e))?;
         lock(&file, File::try_lock_shared)?;
-        Ok(Disk::new(file))
+        Ok(MarksFile::new(file))
     }
 
     /// The same file without the fault, so that it can be read again. It stays locked all the time.
-    pub(super) fn again(&self) -> Result<Disk, FileError> {
+    pub(super) fn without_fault(&self) -> Result<MarksFile, MarksFileError> {
         let file = self.0.file.try_clone();
-        let disk = Disk::new(file.map_err(|e| FileError::from_read("open it again", &e))?);
+        let disk = MarksFile::new(file.map_err(|e| MarksFileError::from_read("open it again", &e))?);
         disk.0.has_floors.store(self.has_floors(), Ordering::Relaxed);
         Ok(disk)
     }
 
-    fn new(file: File) -> Disk {
-        Disk(Arc::new(Opened {
+    fn new(file: File) -> MarksFile {
+        MarksFile(Arc::new(OpenedFile {
             file,
             fault: Mutex::new(None),
             marker: Mutex::new(None),
@@ -131,20 +131,20 @@ impl Disk {
     }
 
     /// Reads our page.
-    pub(super) fn header(&self) -> Result<Header, FileError> {
+    pub(super) fn header(&self) -> Result<FirstPage, MarksFileError> {
         let len = self
             .metadata()
-            .map_err(|e| FileError::from_read("read its size", &e))?
+            .map_err(|e| MarksFileError::from_read("read its size", &e))?
             .len();
         // If the file had our page alone, the embedded store would take it for a new, empty store.
         if len <= PAGE as u64 {
-            return Err(FileError::Damaged(format!("it is only {len} bytes long")));
+            return Err(MarksFileError::Damaged(format!("it is only {len} bytes long")));
         }
         let mut page = vec![0; PAGE];
         self.0
             .file
             .read_exact_at(&mut page, 0)
-            .map_err(|e| FileError::from_read("read it", &e))?;
+            .map_err(|e| MarksFileError::from_read("read it", &e))?;
         let header = read_page(&page)?;
         *self.0.marker.lock() = header.marker;
         self.0.has_floors.store(header.has_floors, Ordering::Relaxed);
@@ -157,7 +157,7 @@ impl Disk {
     }
 
     /// Durably gives the file the format that versions without floors refuse.
-    pub(super) fn allow_floors(&self) -> Result<(), FileError> {
+    pub(super) fn allow_floors(&self) -> Result<(), MarksFileError> {
         if self.has_floors() {
             return Ok(());
         }
@@ -176,7 +176,7 @@ impl Disk {
     }
 
     /// Notes that the commit with this number is durable and will be acknowledged.
-    pub(super) fn witness(&self, sequence: u64) -> Result<(), FileError> {
+    pub(super) fn write_witness(&self, sequence: u64) -> Result<(), MarksFileError> {
         let slot = SLOTS[(sequence % 2) as usize];
         self.write_page(slot, &sealed_numbers(KIND_WITNESS, [sequence]))?;
         if self.marker().is_some_and(|marker| !marker.is_declaration()) {
@@ -189,7 +189,7 @@ impl Disk {
     /// Notes durably that a run has begun, where there is no room for a commit: our page needs no new room.
     /// The marker counts until the next commit. Until then the file has another format, so that a version
     /// that doesn't know this place can't take the last run for cleanly ended.
-    pub(super) fn mark_unclean(&self, marker: Marker) -> Result<(), FileError> {
+    pub(super) fn mark_unclean(&self, marker: PageMarker) -> Result<(), MarksFileError> {
         self.set_marker(marker)?;
         self.sync()
     }
@@ -200,8 +200,8 @@ impl Disk {
     /// An older version can run without any commit, if its disk is full. It even writes nothing if the head has its
     /// wait already. So the declaration looks like a marker with a longer wait, which every version has to overwrite
     /// or to clear before it lets a write through.
-    pub(super) fn declare(&self, settle_ms: u64) -> Result<(), FileError> {
-        let marker = Marker {
+    pub(super) fn declare(&self, settle_ms: u64) -> Result<(), MarksFileError> {
+        let marker = PageMarker {
             sequence: DECLARATION,
             settle_ms: settle_ms.saturating_add(1),
         };
@@ -212,40 +212,40 @@ impl Disk {
     }
 
     /// Takes the declaration back, if there is one. This reaches the disk later.
-    pub(super) fn undeclare(&self) -> Result<(), FileError> {
-        match self.marker().is_some_and(Marker::is_declaration) {
+    pub(super) fn undeclare(&self) -> Result<(), MarksFileError> {
+        match self.marker().is_some_and(PageMarker::is_declaration) {
             true => self.clear_marker(),
             false => Ok(()),
         }
     }
 
     /// Durably takes back the marker or the declaration in our page.
-    pub(super) fn unmark(&self) -> Result<(), FileError> {
+    pub(super) fn unmark(&self) -> Result<(), MarksFileError> {
         self.clear_marker()?;
         self.sync()
     }
 
     /// Carries everything written so far to the disk.
-    pub(super) fn sync(&self) -> Result<(), FileError> {
+    pub(super) fn sync(&self) -> Result<(), MarksFileError> {
         self.usable()?;
-        self.noted(self.0.file.sync_data(), "fsync")
+        self.poison_on_error(self.0.file.sync_data(), "fsync")
     }
 
     /// The first system call that failed, if any.
-    pub(super) fn fault(&self) -> Option<FileError> {
+    pub(super) fn fault(&self) -> Option<MarksFileError> {
         self.0.fault.lock().clone()
     }
 
     /// Stops all later writes, because it is not known any more what the file holds.
-    pub(super) fn seal(&self, trouble: &FileError) {
-        self.0.fault.lock().get_or_insert_with(|| trouble.clone());
+    pub(super) fn poison(&self, error: &MarksFileError) {
+        self.0.fault.lock().get_or_insert_with(|| error.clone());
     }
 
-    fn marker(&self) -> Option<Marker> {
+    fn marker(&self) -> Option<PageMarker> {
         *self.0.marker.lock()
     }
 
-    fn set_marker(&self, marker: Marker) -> Result<(), FileError> {
+    fn set_marker(&self, marker: PageMarker) -> Result<(), MarksFileError> {
         let numbers = [marker.sequence, marker.settle_ms];
         self.write_page(MARKER, &sealed_numbers(KIND_MARKER, numbers))?;
         if !self.has_floors() && self.marker().is_none() {
@@ -257,7 +257,7 @@ impl Disk {
         Ok(())
     }
 
-    fn clear_marker(&self) -> Result<(), FileError> {
+    fn clear_marker(&self) -> Result<(), MarksFileError> {
         match self.has_floors() {
             true => self.write_page(MARKER, &sealed_numbers(KIND_NO_MARKER, [0]))?,
             false => self.write_page(0, &header_bytes(VERSION))?,
@@ -266,31 +266,31 @@ impl Disk {
         Ok(())
     }
 
-    fn write_page(&self, at: usize, bytes: &[u8]) -> Result<(), FileError> {
+    fn write_page(&self, at: usize, bytes: &[u8]) -> Result<(), MarksFileError> {
         self.usable()?;
-        self.noted(self.0.file.write_all_at(bytes, at as u64), "write")
+        self.poison_on_error(self.0.file.write_all_at(bytes, at as u64), "write")
     }
 
-    fn usable(&self) -> Result<(), FileError> {
+    fn usable(&self) -> Result<(), MarksFileError> {
         self.fault().map_or(Ok(()), Err)
     }
 
-    fn noted(&self, result: io::Result<()>, call: &'static str) -> Result<(), FileError> {
+    fn poison_on_error(&self, result: io::Result<()>, call: &'static str) -> Result<(), MarksFileError> {
         result.map_err(|error| {
-            let trouble = match call {
+            let lock_error = match call {
                 // Not even a full disk is harmless here: it is not known which of the earlier writes have
                 // reached the disk.
-                "fsync" => FileError::Broken(format!("fsync: {error}")),
-                _ => FileError::from_write(call, &error),
+                "fsync" => MarksFileError::Broken(format!("fsync: {error}")),
+                _ => MarksFileError::from_write(call, &error),
             };
-            self.seal(&trouble);
-            trouble
+            self.poison(&lock_error);
+            lock_error
         })
     }
 }
 
 /// Lets the kernel drop its cache of the file, so that the next read comes from the disk.
-pub(super) fn forget_cache(path: &Path) {
+pub(super) fn drop_page_cache(path: &Path) {
     if let Ok(file) = File::open(path) {
         let _only_advice = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
     }
@@ -298,31 +298,34 @@ pub(super) fn forget_cache(path: &Path) {
 
 /// Locks a file: with [`File::try_lock`] for an instance, with [`File::try_lock_shared`] for a program that
 /// only reads. Waits a moment, because the process that has the lock may just be ending.
-pub(super) fn lock(file: &File, attempt: fn(&File) -> Result<(), TryLockError>) -> Result<(), FileError> {
+pub(super) fn lock(
+    file: &File,
+    attempt: fn(&File) -> Result<(), TryLockError>,
+) -> Result<(), MarksFileError> {
     for _ in 0..LOCK_TRIES {
         match attempt(file) {
             Ok(()) => return Ok(()),
             Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_PAUSE),
-            Err(TryLockError::Error(error)) => return Err(FileError::from_read("lock it", &error)),
+            Err(TryLockError::Error(error)) => return Err(MarksFileError::from_read("lock it", &error)),
         }
     }
-    Err(FileError::InUse)
+    Err(MarksFileError::InUse)
 }
 
-impl StorageBackend for Disk {
+impl StorageBackend for MarksFile {
     fn len(&self) -> io::Result<u64> {
         let len = self.metadata()?.len();
         Ok(len.saturating_sub(PAGE as u64))
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.file.read_exact_at(out, place(offset)?)
+        self.0.file.read_exact_at(out, file_offset(offset)?)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.usable()?;
-        let result = place(len).and_then(|len| self.0.file.set_len(len));
-        Ok(self.noted(result, "resize")?)
+        let result = file_offset(len).and_then(|len| self.0.file.set_len(len));
+        Ok(self.poison_on_error(result, "resize")?)
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -331,30 +334,30 @@ impl StorageBackend for Disk {
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.usable()?;
-        let result = place(offset).and_then(|at| self.0.file.write_all_at(data, at));
-        Ok(self.noted(result, "write")?)
+        let result = file_offset(offset).and_then(|at| self.0.file.write_all_at(data, at));
+        Ok(self.poison_on_error(result, "write")?)
     }
 }
 
-impl From<FileError> for io::Error {
-    fn from(trouble: FileError) -> io::Error {
-        io::Error::other(trouble)
+impl From<MarksFileError> for io::Error {
+    fn from(error: MarksFileError) -> io::Error {
+        io::Error::other(error)
     }
 }
 
 /// Where the embedded store's `offset` lies in the file.
-fn place(offset: u64) -> io::Result<u64> {
+fn file_offset(offset: u64) -> io::Result<u64> {
     offset
         .checked_add(PAGE as u64)
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "an offset is out of range"))
 }
 
-fn read_page(page: &[u8]) -> Result<Header, FileError> {
+fn read_page(page: &[u8]) -> Result<FirstPage, MarksFileError> {
     if !page.starts_with(MAGIC) {
-        return Err(FileError::damaged("it does not begin like a file of marks"));
+        return Err(MarksFileError::damaged("it does not begin like a file of marks"));
     }
     let (header, _) = unseal(KIND_TITLE, b"", &page[..TITLE])
-        .map_err(|_| FileError::damaged("its title's checksum does not match"))?;
+        .map_err(|_| MarksFileError::damaged("its title's checksum does not match"))?;
     let version = header.last_chunk().expect("the title ends with the version");
     let version = u32::from_le_bytes(*version);
     let marker = match version {
@@ -362,10 +365,10 @@ fn read_page(page: &[u8]) -> Result<Header, FileError> {
         VERSION_FLOORS if read_numbers(KIND_NO_MARKER, &page[MARKER..]) == Some([0]) => None,
         VERSION_MARKED | VERSION_FLOORS => {
             let [sequence, settle_ms] = read_numbers(KIND_MARKER, &page[MARKER..])
-                .ok_or_else(|| FileError::damaged("its marker's checksum does not match"))?;
-            Some(Marker { sequence, settle_ms })
+                .ok_or_else(|| MarksFileError::damaged("its marker's checksum does not match"))?;
+            Some(PageMarker { sequence, settle_ms })
         }
-        other => return Err(FileError::Version(other)),
+        other => return Err(MarksFileError::Version(other)),
     };
     // One copy may be half written. Commits write them in turn, so the other copy is that of the commit
     // before.
@@ -374,8 +377,8 @@ fn read_page(page: &[u8]) -> Result<Header, FileError> {
         .filter_map(|slot| read_numbers(KIND_WITNESS, &page[*slot..]))
         .map(|[sequence]| sequence)
         .max()
-        .ok_or_else(|| FileError::damaged("neither copy of its witness can be read"))?;
-    Ok(Header {
+        .ok_or_else(|| MarksFileError::damaged("neither copy of its witness can be read"))?;
+    Ok(FirstPage {
         witness,
         marker,
         has_floors: version == VERSION_FLOORS,

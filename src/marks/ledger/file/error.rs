@@ -1,14 +1,14 @@
-//! Errors of the store in a folder: [`FileError`] inside this module, [`OpenError`] for the program that opens
+//! Errors of the store in a folder: [`MarksFileError`] inside this module, [`FileOpenError`] for the program that opens
 //! the store.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::marks::ledger::StoreError;
+use crate::marks::ledger::LedgerError;
 
 /// Why a store in a folder doesn't open. Each text names the file, and says what to do.
 #[derive(Debug, thiserror::Error)]
-pub enum OpenError {
+pub enum FileOpenError {
     /// Another instance uses the folder.
     #[error("{}: another gate has these marks open; stop it, or give this one a folder of its own", .folder.display())]
     InUse {
@@ -22,7 +22,7 @@ pub enum OpenError {
         folder: PathBuf,
     },
     /// The folder was used before, and the marks are gone.
-    #[error("{}: the file is {state}, but this folder was in use before; {WAY_OUT}", .file.display())]
+    #[error("{}: the file is {state}, but this folder was in use before; {RECOVERY_HINT}", .file.display())]
     Missing {
         /// The file that should hold the marks.
         file: PathBuf,
@@ -30,7 +30,7 @@ pub enum OpenError {
         state: &'static str,
     },
     /// The marks can't be trusted.
-    #[error("{}: the marks are damaged: {what}; {WAY_OUT}", .file.display())]
+    #[error("{}: the marks are damaged: {what}; {RECOVERY_HINT}", .file.display())]
     Damaged {
         /// The store's file.
         file: PathBuf,
@@ -65,13 +65,13 @@ pub enum OpenError {
 
 /// The one safe way out if the marks can't be read: with an older copy of them, the gate would admit stale
 /// tokens.
-pub(super) const WAY_OUT: &str = "repair the disk; or, once no client holds a lock from before or the token \
+pub(super) const RECOVERY_HINT: &str = "repair the disk; or, once no client holds a lock from before or the token \
      source has been raised above every token ever issued, move the folder away and run `fencegate store create` \
      (never put back an older copy: it would admit stale tokens)";
 
 /// What went wrong with the store's file.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(super) enum FileError {
+pub(super) enum MarksFileError {
     /// There is no room on the device. That can change.
     #[error("{0}")]
     Full(String),
@@ -93,40 +93,42 @@ pub(super) enum FileError {
     InUse,
 }
 
-impl FileError {
-    pub(super) fn damaged(what: impl Into<String>) -> FileError {
-        FileError::Damaged(what.into())
+impl MarksFileError {
+    pub(super) fn damaged(what: impl Into<String>) -> MarksFileError {
+        MarksFileError::Damaged(what.into())
     }
 
-    pub(super) fn from_write(call: &str, error: &io::Error) -> FileError {
+    pub(super) fn from_write(call: &str, error: &io::Error) -> MarksFileError {
         let text = format!("{call}: {error}");
         match error.raw_os_error() {
-            Some(libc::ENOSPC | libc::EDQUOT | libc::EFBIG) => FileError::Full(text),
-            _ => FileError::Broken(text),
+            Some(libc::ENOSPC | libc::EDQUOT | libc::EFBIG) => MarksFileError::Full(text),
+            _ => MarksFileError::Broken(text),
         }
     }
 
-    pub(super) fn from_read(call: &str, error: &io::Error) -> FileError {
-        FileError::Broken(format!("{call}: {error}"))
+    pub(super) fn from_read(call: &str, error: &io::Error) -> MarksFileError {
+        MarksFileError::Broken(format!("{call}: {error}"))
     }
 
     /// The error for the users of an open ledger.
-    pub(super) fn told(&self) -> StoreError {
+    pub(super) fn to_ledger_error(&self) -> LedgerError {
         match self {
-            FileError::Full(what) => StoreError::Full(what.clone()),
-            other => StoreError::Failed(other.to_string()),
+            MarksFileError::Full(what) => LedgerError::Full(what.clone()),
+            other => LedgerError::Failed(other.to_string()),
         }
     }
 
     /// The error for the program that opens the store.
-    pub(super) fn at(self, file: &Path) -> OpenError {
+    pub(super) fn into_open_error(self, file: &Path) -> FileOpenError {
         let file = file.to_owned();
         match self {
-            FileError::Full(what) => OpenError::Full { file, what },
-            FileError::Broken(what) | FileError::Displaced(what) => OpenError::Io { file, what },
-            FileError::Damaged(what) => OpenError::Damaged { file, what },
-            FileError::Version(found) => OpenError::Version { file, found },
-            FileError::InUse => OpenError::InUse {
+            MarksFileError::Full(what) => FileOpenError::Full { file, what },
+            MarksFileError::Broken(what) | MarksFileError::Displaced(what) => {
+                FileOpenError::Io { file, what }
+            }
+            MarksFileError::Damaged(what) => FileOpenError::Damaged { file, what },
+            MarksFileError::Version(found) => FileOpenError::Version { file, found },
+            MarksFileError::InUse => FileOpenError::InUse {
                 folder: file.parent().map_or(file.clone(), Path::to_owned),
             },
         }

@@ -9,22 +9,22 @@ use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use super::disk::{self, Disk};
-use super::error::{FileError, OpenError};
+use super::disk::{self, MarksFile};
+use super::error::{FileOpenError, MarksFileError};
 
 /// A locked folder. The lock ends when this value is dropped, or with the process.
-pub(super) struct Folder {
+pub(super) struct LockedFolder {
     path: PathBuf,
     lock: File,
     used_before: bool,
-    vouches: bool,
+    has_journal_flag: bool,
 }
 
-impl Folder {
+impl LockedFolder {
     /// Locks the folder, and makes it if it doesn't exist. A lock file that an earlier run has left behind
     /// does no harm.
-    pub(super) fn claim(path: &Path) -> Result<Folder, OpenError> {
-        let io = |e: io::Error| FileError::from_write("prepare the folder", &e).at(path);
+    pub(super) fn lock(path: &Path) -> Result<LockedFolder, FileOpenError> {
+        let io = |e: io::Error| MarksFileError::from_write("prepare the folder", &e).into_open_error(path);
         make_durably(path).map_err(io)?;
         warn_if_remote(path);
         let file = path.join(LOCK);
@@ -34,11 +34,12 @@ impl Folder {
             .create(true)
             .truncate(false)
             .open(&file)
-            .map_err(|e| FileError::from_write("open it", &e).at(&file))?;
-        let used_before = lock_sign(&lock, File::try_lock).map_err(|trouble| trouble.at(&file))?;
-        let folder = Folder {
-            path: fixed(path),
-            vouches: is_longer_than_sign(&lock).map_err(io)?,
+            .map_err(|e| MarksFileError::from_write("open it", &e).into_open_error(&file))?;
+        let used_before = lock_and_check_initialised(&lock, File::try_lock)
+            .map_err(|error| error.into_open_error(&file))?;
+        let folder = LockedFolder {
+            path: absolute_path(path),
+            has_journal_flag: has_journal_flag(&lock).map_err(io)?,
             lock,
             used_before,
         };
@@ -48,22 +49,22 @@ impl Folder {
 
     /// Keeps instances out of the folder while a program looks at its store, and changes nothing in it. Gives
     /// the path of the store's file, and the lock, which is `None` if there is no lock file.
-    pub(super) fn visit(path: &Path) -> Result<(PathBuf, Option<File>), OpenError> {
+    pub(super) fn lock_shared(path: &Path) -> Result<(PathBuf, Option<File>), FileOpenError> {
         let file = path.join(LOCK);
         let (lock, used_before) = match File::open(&file) {
             Ok(lock) => {
-                let used_before =
-                    lock_sign(&lock, File::try_lock_shared).map_err(|trouble| trouble.at(&file))?;
+                let used_before = lock_and_check_initialised(&lock, File::try_lock_shared)
+                    .map_err(|error| error.into_open_error(&file))?;
                 (Some(lock), used_before)
             }
             Err(error) if error.kind() == ErrorKind::NotFound => (None, false),
-            Err(error) => return Err(FileError::from_read("open it", &error).at(&file)),
+            Err(error) => return Err(MarksFileError::from_read("open it", &error).into_open_error(&file)),
         };
         let marks = path.join(MARKS);
         if holds_marks(&marks, used_before)? {
             return Ok((marks, lock));
         }
-        Err(OpenError::Absent {
+        Err(FileOpenError::Absent {
             folder: path.to_owned(),
         })
     }
@@ -74,11 +75,11 @@ impl Folder {
     }
 
     /// Whether there is a store. False means that this folder never held one.
-    pub(super) fn holds_marks(&self) -> Result<bool, OpenError> {
+    pub(super) fn holds_marks(&self) -> Result<bool, FileOpenError> {
         holds_marks(&self.marks(), self.used_before)
     }
 
-    /// Where a new store is made before [`Folder::replace`] gives it its final name.
+    /// Where a new store is made before [`LockedFolder::replace`] gives it its final name.
     pub(super) fn unfinished(&self) -> PathBuf {
         self.path.join(UNFINISHED)
     }
@@ -93,7 +94,7 @@ impl Folder {
     }
 
     /// Gives the new store, which is complete and on the disk, its final name. The name is durable after
-    /// [`Folder::sync`].
+    /// [`LockedFolder::sync`].
     pub(super) fn replace(&self) -> io::Result<()> {
         fs::rename(self.unfinished(), self.marks())
     }
@@ -101,44 +102,49 @@ impl Folder {
     /// Checks that the next start would find the open lock file and the open marks. If somebody removes or
     /// renames the folder of a running instance, nobody will find what that instance writes, and a second
     /// instance could start there without marks.
-    pub(super) fn stands(&self, marks: &Disk) -> Result<(), FileError> {
-        stands(&self.path.join(LOCK), self.lock.metadata())?;
-        stands(&self.marks(), marks.metadata())
+    pub(super) fn check_in_place(&self, marks: &MarksFile) -> Result<(), MarksFileError> {
+        check_in_place(&self.path.join(LOCK), self.lock.metadata())?;
+        check_in_place(&self.marks(), marks.metadata())
     }
 
     /// Notes durably that the folder was used. This happens after the marks have their final name, and before
     /// anything relies on them.
-    pub(super) fn sign(&mut self) -> Result<(), FileError> {
+    pub(super) fn mark_initialised(&mut self) -> Result<(), MarksFileError> {
         if self.used_before {
             return Ok(());
         }
         let signed = self
             .lock
-            .write_all(SIGN)
+            .write_all(INITIALISED)
             .and_then(|()| self.lock.sync_all())
             .and_then(|()| self.sync());
-        signed.map_err(|e| FileError::from_write("write to the lock file", &e))?;
+        signed.map_err(|e| MarksFileError::from_write("write to the lock file", &e))?;
         self.used_before = true;
         Ok(())
     }
 
-    pub(super) fn vouches(&self) -> bool {
-        self.vouches
+    pub(super) fn has_journal_flag(&self) -> bool {
+        self.has_journal_flag
     }
 
     /// Adds or removes the byte. Nothing is lost if that fails, or doesn't reach the disk.
-    pub(super) fn vouch(&mut self, vouches: bool) {
-        if vouches != self.vouches && self.lock.set_len(SIGN.len() as u64 + u64::from(vouches)).is_ok() {
-            self.vouches = vouches;
+    pub(super) fn set_journal_flag(&mut self, has_journal_flag: bool) {
+        if has_journal_flag != self.has_journal_flag
+            && self
+                .lock
+                .set_len(INITIALISED.len() as u64 + u64::from(has_journal_flag))
+                .is_ok()
+        {
+            self.has_journal_flag = has_journal_flag;
         }
     }
 
     /// Durably removes the byte.
-    pub(super) fn retract(&mut self) -> io::Result<()> {
-        if is_longer_than_sign(&self.lock)? {
-            self.lock.set_len(SIGN.len() as u64)?;
+    pub(super) fn clear_journal_flag(&mut self) -> io::Result<()> {
+        if has_journal_flag(&self.lock)? {
+            self.lock.set_len(INITIALISED.len() as u64)?;
         }
-        self.vouches = false;
+        self.has_journal_flag = false;
         self.lock.sync_all()
     }
 
@@ -148,39 +154,42 @@ impl Folder {
 }
 
 /// Locks the lock file. True if it holds the sign of earlier use; a half-written sign counts too.
-fn lock_sign(lock: &File, attempt: fn(&File) -> Result<(), TryLockError>) -> Result<bool, FileError> {
+fn lock_and_check_initialised(
+    lock: &File,
+    attempt: fn(&File) -> Result<(), TryLockError>,
+) -> Result<bool, MarksFileError> {
     disk::lock(lock, attempt)?;
     let metadata = lock.metadata();
     metadata
         .map(|metadata| metadata.len() > 0)
-        .map_err(|e| FileError::from_read("read it", &e))
+        .map_err(|e| MarksFileError::from_read("read it", &e))
 }
 
-fn is_longer_than_sign(lock: &File) -> io::Result<bool> {
-    Ok(lock.metadata()?.len() > SIGN.len() as u64)
+fn has_journal_flag(lock: &File) -> io::Result<bool> {
+    Ok(lock.metadata()?.len() > INITIALISED.len() as u64)
 }
 
 /// Whether the store's file exists. An error if it is gone from a folder that was used before: then marks are
 /// lost.
-fn holds_marks(file: &Path, used_before: bool) -> Result<bool, OpenError> {
+fn holds_marks(file: &Path, used_before: bool) -> Result<bool, FileOpenError> {
     let state = match fs::metadata(file) {
         Ok(metadata) if metadata.len() > 0 => return Ok(true),
         Ok(_) => "empty",
         Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-            return Err(FileError::from_read("read its metadata", &error).at(file));
+            return Err(MarksFileError::from_read("read its metadata", &error).into_open_error(file));
         }
         Err(_) if used_before => "missing",
         Err(_) => return Ok(false),
     };
-    Err(OpenError::Missing {
+    Err(FileOpenError::Missing {
         file: file.to_owned(),
         state,
     })
 }
 
 /// The absolute path. If the working directory is renamed later, a relative path would still lead to the old
-/// files, and [`Folder::stands`] would not notice it.
-fn fixed(path: &Path) -> PathBuf {
+/// files, and [`LockedFolder::check_in_place`] would not notice it.
+fn absolute_path(path: &Path) -> PathBuf {
     let absolute = std::path::absolute(path);
     // The absolute path doesn't work if this process may not enter a folder above the working directory.
     let absolute = absolute.ok().filter(|absolute| absolute.is_dir());
@@ -188,7 +197,7 @@ fn fixed(path: &Path) -> PathBuf {
 }
 
 /// Checks that the open file is the one at the path. A file that can't be looked at is taken for another one.
-fn stands(path: &Path, open: io::Result<Metadata>) -> Result<(), FileError> {
+fn check_in_place(path: &Path, open: io::Result<Metadata>) -> Result<(), MarksFileError> {
     let what = match (open, fs::metadata(path)) {
         (Err(error), _) => format!("the metadata of the open file can't be read: {error}"),
         (Ok(open), _) if open.nlink() == 0 => "the open file was removed".into(),
@@ -197,7 +206,7 @@ fn stands(path: &Path, open: io::Result<Metadata>) -> Result<(), FileError> {
         (Ok(_), Err(error)) => format!("the open file is not found there any more: {error}"),
     };
     let folder = path.parent().unwrap_or(path);
-    Err(FileError::Displaced(format!(
+    Err(MarksFileError::Displaced(format!(
         "{}: {what}; the folder {} or the file in it was removed, renamed or replaced while this gate was running",
         path.display(),
         folder.display()
@@ -249,4 +258,4 @@ fn remote_kind(path: &Path) -> Option<&'static str> {
 const LOCK: &str = "lock";
 const MARKS: &str = "marks";
 const UNFINISHED: &str = "marks.new";
-const SIGN: &[u8] = b"initialised\n";
+const INITIALISED: &[u8] = b"initialised\n";

@@ -4,32 +4,32 @@ use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 
-use super::journal_state::Note;
-use crate::marks::ledger::Done;
+use super::journal_state::JournalEvent;
+use crate::marks::ledger::CommitCallback;
 
 #[derive(Default)]
-pub(super) struct Inbox {
-    pub(super) pending: Mutex<Pending>,
-    /// Whether [`Note::Begin`] was sent.
+pub(super) struct JournalInbox {
+    pub(super) pending: Mutex<InboxQueue>,
+    /// Whether [`JournalEvent::Begin`] was sent.
     pub(super) has_begun: AtomicBool,
     /// Whether the journal outlasts a clean stop.
-    pub(super) keeps: AtomicBool,
+    pub(super) keeps_journal: AtomicBool,
 }
 
 /// The keeper bounds how many calls wait. The other notes are taken within a second.
 #[derive(Default)]
-pub(super) struct Pending {
-    pub(super) notes: Vec<Note>,
-    pub(super) waiting: Vec<Done>,
+pub(super) struct InboxQueue {
+    pub(super) events: Vec<JournalEvent>,
+    pub(super) waiting: Vec<CommitCallback>,
     /// The thread ends a cover under the same lock under which it takes the notes. So its commit has all that was
     /// answered at once.
-    pub(super) cover: Cover,
+    pub(super) cover: CrashCover,
     pub(super) is_closed: bool,
 }
 
 /// What is safe without a record, because of a durable flag in the store.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub(super) enum Cover {
+pub(super) enum CrashCover {
     #[default]
     Nothing,
     /// The journal says that all resources are in use.

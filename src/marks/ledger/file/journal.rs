@@ -1,4 +1,4 @@
-//! The table that tells the next run what this one may leave behind: see [`Leftovers`]. All its entries count together.
+//! The table that tells the next run what this one may leave behind: see [`UncleanRunRecord`]. All its entries count together.
 //! A commit adds one entry, or replaces all of them by one.
 //!
 //! The head has a checksum over the entries. Older versions ignore the table, and their heads have no such
@@ -9,52 +9,56 @@ use std::collections::HashSet;
 use redb::{ReadTransaction, ReadableTable as _, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 
-use super::error::FileError;
-use super::record::{Head, seal, unseal};
-use crate::decide::proof::{Leftovers, NameId, Reach, SessionRecord};
+use super::error::MarksFileError;
+use super::record::{HeadRecord, seal, unseal};
+use crate::decide::proof::{ResourceId, SessionRecord, UncleanRunRecord, UpstreamReach};
 
 /// What a commit does to the journal.
 #[derive(Debug, Default)]
-pub(super) enum Edit {
+pub(super) enum JournalEdit {
     #[default]
     Keep,
-    Add(Entry),
-    Replace(Entry),
+    Add(JournalEntry),
+    Replace(JournalEntry),
     Delete,
 }
 
 /// One entry, without its checksum.
 #[derive(Debug)]
-pub(super) struct Entry(Vec<u8>);
+pub(super) struct JournalEntry(Vec<u8>);
 
 /// The text of an entry. The ids follow it, after a zero.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Facts<R, S> {
+pub(super) struct JournalEntryFields<R, S> {
     pub(super) are_all_used: bool,
     pub(super) is_complete: bool,
     pub(super) reaches: Vec<R>,
     pub(super) sessions: Vec<S>,
 }
 
-impl Entry {
+impl JournalEntry {
     pub(super) fn new<'i>(
-        facts: &Facts<&Reach, &SessionRecord>,
-        used: impl Iterator<Item = &'i NameId>,
-    ) -> Entry {
-        let mut bytes = serde_json::to_vec(facts).expect("texts and flags can be written as JSON");
+        fields: &JournalEntryFields<&UpstreamReach, &SessionRecord>,
+        used: impl Iterator<Item = &'i ResourceId>,
+    ) -> JournalEntry {
+        let mut bytes = serde_json::to_vec(fields).expect("texts and flags can be written as JSON");
         bytes.push(0);
         used.for_each(|id| bytes.extend_from_slice(&id.0));
-        Entry(bytes)
+        JournalEntry(bytes)
     }
 }
 
 /// Edits the table, and updates the checksum in `next`.
-pub(super) fn write(txn: &WriteTransaction, next: &mut Head, edit: &Edit) -> Result<(), FileError> {
-    if let Edit::Replace(_) | Edit::Delete = edit {
+pub(super) fn write(
+    txn: &WriteTransaction,
+    next: &mut HeadRecord,
+    edit: &JournalEdit,
+) -> Result<(), MarksFileError> {
+    if let JournalEdit::Replace(_) | JournalEdit::Delete = edit {
         txn.delete_table(JOURNAL)?;
         next.journal = None;
     }
-    if let Edit::Add(entry) | Edit::Replace(entry) = edit {
+    if let JournalEdit::Add(entry) | JournalEdit::Replace(entry) = edit {
         let sealed = seal(KIND_ENTRY, &next.sequence.to_be_bytes(), entry.0.clone());
         txn.open_table(JOURNAL)?
             .insert(next.sequence, sealed.bytes.as_slice())?;
@@ -64,7 +68,7 @@ pub(super) fn write(txn: &WriteTransaction, next: &mut Head, edit: &Edit) -> Res
 }
 
 /// Copies the table as it is.
-pub(super) fn copy(from: &ReadTransaction, to: &WriteTransaction) -> Result<(), FileError> {
+pub(super) fn copy(from: &ReadTransaction, to: &WriteTransaction) -> Result<(), MarksFileError> {
     let Ok(entries) = from.open_table(JOURNAL) else {
         return Ok(());
     };
@@ -77,44 +81,52 @@ pub(super) fn copy(from: &ReadTransaction, to: &WriteTransaction) -> Result<(), 
 }
 
 /// Reads all entries. Unless the journal `is_declared` and whole, it only tells of sessions that may be alive.
-pub(super) fn read(txn: &ReadTransaction, head: &Head, is_declared: bool) -> Result<Leftovers, FileError> {
-    let mut left = Leftovers {
+pub(super) fn read(
+    txn: &ReadTransaction,
+    head: &HeadRecord,
+    is_declared: bool,
+) -> Result<UncleanRunRecord, MarksFileError> {
+    let mut leftovers = UncleanRunRecord {
         used: Some(HashSet::new()),
         is_complete: true,
-        ..Leftovers::default()
+        ..UncleanRunRecord::default()
     };
     let (mut sum, mut is_whole) = (None, true);
     for entry in txn.open_table(JOURNAL)?.iter()? {
         let (sequence, value) = entry?;
         let opened = unseal(KIND_ENTRY, &sequence.value().to_be_bytes(), value.value());
-        match opened.ok().filter(|(body, _)| add(&mut left, body).is_some()) {
+        match opened
+            .ok()
+            .filter(|(body, _)| add(&mut leftovers, body).is_some())
+        {
             Some((_, hash)) => sum = Some(summed(sum, hash)),
             None => is_whole = false,
         }
     }
     if is_declared && is_whole && sum.is_some() && sum == head.journal {
-        return Ok(left);
+        return Ok(leftovers);
     }
-    Ok(Leftovers {
-        sessions: left.sessions,
-        ..Leftovers::default()
+    Ok(UncleanRunRecord {
+        sessions: leftovers.sessions,
+        ..UncleanRunRecord::default()
     })
 }
 
 /// `None` if the entry can't be read.
-fn add(left: &mut Leftovers, body: &[u8]) -> Option<()> {
+fn add(leftovers: &mut UncleanRunRecord, body: &[u8]) -> Option<()> {
     let end = body.iter().position(|byte| *byte == 0)?;
-    let facts: Facts<Reach, SessionRecord> = serde_json::from_slice(&body[..end]).ok()?;
+    let fields: JournalEntryFields<UpstreamReach, SessionRecord> =
+        serde_json::from_slice(&body[..end]).ok()?;
     let (ids, []) = body[end + 1..].as_chunks() else {
         return None;
     };
-    left.used.take_if(|_| facts.are_all_used);
-    if let Some(used) = &mut left.used {
-        used.extend(ids.iter().copied().map(NameId));
+    leftovers.used.take_if(|_| fields.are_all_used);
+    if let Some(used) = &mut leftovers.used {
+        used.extend(ids.iter().copied().map(ResourceId));
     }
-    left.is_complete &= facts.is_complete;
-    left.reaches.extend(facts.reaches);
-    left.sessions.extend(facts.sessions);
+    leftovers.is_complete &= fields.is_complete;
+    leftovers.reaches.extend(fields.reaches);
+    leftovers.sessions.extend(fields.sessions);
     Some(())
 }
 

@@ -7,34 +7,36 @@
 use std::collections::{BTreeMap, HashSet};
 use std::time::{Duration, Instant};
 
-use super::journal::{Edit, Entry, Facts};
-use crate::decide::proof::{Leftovers, NameId, Reach, Session, SessionRecord, Settled};
+use super::journal::{JournalEdit, JournalEntry, JournalEntryFields};
+use crate::decide::proof::{
+    ResourceId, SessionRecord, SettledParts, StoreSession, UncleanRunRecord, UpstreamReach,
+};
 
-/// One call of [`crate::marks::ledger::Sessions`] or [`crate::marks::ledger::Uses`].
+/// One call of [`crate::marks::ledger::SessionRecorder`] or [`crate::marks::ledger::UsageRecorder`].
 #[derive(Debug)]
-pub(super) enum Note {
+pub(super) enum JournalEvent {
     /// From now on a keeper reports all that it uses.
     Begin,
-    Describe(Vec<Reach>),
-    Record(u64, Session),
+    RecordReaches(Vec<UpstreamReach>),
+    Record(u64, StoreSession),
     Settle(u64, bool),
-    SettleLeft(Settled),
+    SettleLeftovers(SettledParts),
     Erase(u64),
-    Join(NameId),
-    Leave(NameId),
-    DropLeft,
+    Join(ResourceId),
+    Leave(ResourceId),
+    DropLeftovers,
 }
 
 #[derive(Debug)]
 pub(super) struct JournalState {
     has_begun: bool,
-    left: Option<Leftovers>,
-    reaches: Vec<Reach>,
+    leftovers: Option<UncleanRunRecord>,
+    reaches: Vec<UpstreamReach>,
     sessions: BTreeMap<u64, SessionRecord>,
-    used: HashSet<NameId>,
+    used: HashSet<ResourceId>,
     /// What was added since the last edit.
     new_sessions: Vec<u64>,
-    new_uses: Vec<NameId>,
+    new_uses: Vec<ResourceId>,
     /// Whether the journal may lack something else, too.
     must_rewrite: bool,
     /// When the journal is to be rewritten, because it says more than it has to.
@@ -44,23 +46,23 @@ pub(super) struct JournalState {
     /// Whether joins have brought one of the `new_uses`, and not only raises.
     has_joins: bool,
     /// The commits for joins so far are within the rate at this moment.
-    paid_until: Instant,
-    overflow: Option<Overflow>,
+    within_rate_at: Instant,
+    overflow: Option<JournalOverflow>,
 }
 
 /// All resources count as used. This is looked at again from time to time.
 #[derive(Debug)]
-struct Overflow {
-    next_look: Instant,
+struct JournalOverflow {
+    next_check: Instant,
     joins: u32,
 }
 
 impl JournalState {
     /// Begins with what the runs before have left. Its first edit replaces the journal.
-    pub(super) fn new(left: Option<Leftovers>, now: Instant) -> JournalState {
+    pub(super) fn new(leftovers: Option<UncleanRunRecord>, now: Instant) -> JournalState {
         JournalState {
             has_begun: false,
-            left: left.map(bounded),
+            leftovers: leftovers.map(bounded),
             reaches: Vec::new(),
             sessions: BTreeMap::new(),
             used: HashSet::new(),
@@ -70,13 +72,13 @@ impl JournalState {
             due: None,
             delay: DELAY_MIN,
             has_joins: false,
-            paid_until: now,
+            within_rate_at: now,
             overflow: None,
         }
     }
 
-    pub(super) fn left(&self) -> Option<&Leftovers> {
-        self.left.as_ref()
+    pub(super) fn leftovers(&self) -> Option<&UncleanRunRecord> {
+        self.leftovers.as_ref()
     }
 
     /// Whether the journal state knows all that this run uses.
@@ -91,44 +93,48 @@ impl JournalState {
 
     /// When [`JournalState::edit`] is to be called although nobody waits for it.
     pub(super) fn due(&self) -> Option<Instant> {
-        let look = self.overflow.as_ref().map(|overflow| overflow.next_look);
-        self.due.into_iter().chain(look).min()
+        let check = self.overflow.as_ref().map(|overflow| overflow.next_check);
+        self.due.into_iter().chain(check).min()
     }
 
-    pub(super) fn take(&mut self, note: Note, now: Instant) {
-        match note {
-            Note::Begin => self.must_rewrite |= !std::mem::replace(&mut self.has_begun, true),
-            Note::Describe(reaches) => self.must_rewrite |= add_new(&mut self.reaches, reaches),
-            Note::Record(number, session) => {
+    pub(super) fn apply(&mut self, event: JournalEvent, now: Instant) {
+        match event {
+            JournalEvent::Begin => self.must_rewrite |= !std::mem::replace(&mut self.has_begun, true),
+            JournalEvent::RecordReaches(reaches) => self.must_rewrite |= add_new(&mut self.reaches, reaches),
+            JournalEvent::Record(number, session) => {
                 self.sessions.insert(number, session.into());
                 self.new_sessions.push(number);
             }
-            Note::Settle(number, has_settled) => {
+            JournalEvent::Settle(number, has_settled) => {
                 if let Some(record) = self.sessions.get_mut(&number) {
                     record.settled = has_settled;
                     self.rewrite_soon(now);
                 }
             }
-            Note::SettleLeft(settled) => {
-                if self.left.as_mut().is_some_and(|left| left.note(&settled)) {
+            JournalEvent::SettleLeftovers(settled) => {
+                if self
+                    .leftovers
+                    .as_mut()
+                    .is_some_and(|leftovers| leftovers.record(&settled))
+                {
                     self.rewrite_soon(now);
                 }
             }
-            Note::Join(id) => {
+            JournalEvent::Join(id) => {
                 self.has_joins |= self.add_use(id);
                 if let Some(overflow) = &mut self.overflow {
                     overflow.joins = overflow.joins.saturating_add(1);
                 }
             }
-            Note::Erase(number) if self.sessions.remove(&number).is_some() => self.rewrite_soon(now),
-            Note::Leave(id) if self.used.remove(&id) && !self.overflows() => self.rewrite_soon(now),
-            Note::DropLeft if self.left.take().is_some() => self.rewrite_soon(now),
-            Note::Erase(_) | Note::Leave(_) | Note::DropLeft => {}
+            JournalEvent::Erase(number) if self.sessions.remove(&number).is_some() => self.rewrite_soon(now),
+            JournalEvent::Leave(id) if self.used.remove(&id) && !self.overflows() => self.rewrite_soon(now),
+            JournalEvent::DropLeftovers if self.leftovers.take().is_some() => self.rewrite_soon(now),
+            JournalEvent::Erase(_) | JournalEvent::Leave(_) | JournalEvent::DropLeftovers => {}
         }
     }
 
     /// Notes a use. False if the journal has nothing to add for it.
-    pub(super) fn add_use(&mut self, id: NameId) -> bool {
+    pub(super) fn add_use(&mut self, id: ResourceId) -> bool {
         let is_new = self.used.insert(id) && !self.overflows();
         self.new_uses.extend(is_new.then_some(id));
         is_new
@@ -138,19 +144,19 @@ impl JournalState {
         self.due.get_or_insert(now + self.delay);
     }
 
-    /// The edit for the next commit. The journal state takes it for durable, unless [`JournalState::has_failed`] follows.
-    pub(super) fn edit(&mut self, now: Instant) -> Edit {
+    /// The edit for the next commit. The journal state takes it for durable, unless [`JournalState::record_failure`] follows.
+    pub(super) fn edit(&mut self, now: Instant) -> JournalEdit {
         let did_overflow = self.overflows();
-        self.weigh_load(now);
+        self.update_overflow(now);
         let is_due = self.due.is_some_and(|due| due <= now);
         let edit = if self.must_rewrite || is_due || self.overflows() != did_overflow {
             (self.must_rewrite, self.due) = (false, None);
             self.used.shrink_to(2 * self.used.len());
-            Edit::Replace(self.whole())
+            JournalEdit::Replace(self.full_entry())
         } else if self.new_uses.is_empty() && self.new_sessions.is_empty() {
-            Edit::Keep
+            JournalEdit::Keep
         } else {
-            Edit::Add(self.news())
+            JournalEdit::Add(self.incremental_entry())
         };
         self.new_uses.clear();
         self.new_sessions.clear();
@@ -158,32 +164,35 @@ impl JournalState {
     }
 
     /// It is not known whether the journal has the latest edit.
-    pub(super) fn has_failed(&mut self, now: Instant) {
+    pub(super) fn record_failure(&mut self, now: Instant) {
         self.must_rewrite = true;
         self.due = Some(now + self.delay);
         self.delay = (2 * self.delay).min(DELAY_MAX);
         if let Some(overflow) = &mut self.overflow {
-            overflow.next_look = overflow.next_look.max(now + self.delay);
+            overflow.next_check = overflow.next_check.max(now + self.delay);
         }
     }
 
-    pub(super) fn is_stored(&mut self) {
+    pub(super) fn record_success(&mut self) {
         self.delay = DELAY_MIN;
     }
 
-    fn weigh_load(&mut self, now: Instant) {
+    fn update_overflow(&mut self, now: Instant) {
         if std::mem::take(&mut self.has_joins) {
-            self.paid_until = self.paid_until.max(now) + JOIN_COMMIT_PRICE;
+            self.within_rate_at = self.within_rate_at.max(now) + JOIN_COMMIT_INTERVAL;
         }
         let is_heavy = match &self.overflow {
-            None => self.used.len() > USED_MAX || self.paid_until > now + JOIN_COMMIT_PRICE * JOIN_BURST,
-            Some(overflow) if now < overflow.next_look => return,
+            None => {
+                self.used.len() > USED_MAX || self.within_rate_at > now + JOIN_COMMIT_INTERVAL * JOIN_BURST
+            }
+            Some(overflow) if now < overflow.next_check => return,
             Some(overflow) => {
-                self.used.len() > USED_MAX / 2 || JOIN_COMMIT_PRICE * overflow.joins > LOOK_AFTER
+                self.used.len() > USED_MAX / 2
+                    || JOIN_COMMIT_INTERVAL * overflow.joins > OVERFLOW_CHECK_INTERVAL
             }
         };
-        self.overflow = is_heavy.then(|| Overflow {
-            next_look: now + LOOK_AFTER,
+        self.overflow = is_heavy.then(|| JournalOverflow {
+            next_check: now + OVERFLOW_CHECK_INTERVAL,
             joins: 0,
         });
     }
@@ -193,51 +202,53 @@ impl JournalState {
         !self.reaches.is_empty() || self.used.is_empty() && !self.overflows()
     }
 
-    fn whole(&self) -> Entry {
-        let left = self.left.as_ref();
-        let facts = Facts {
-            are_all_used: self.overflows() || left.is_some_and(|left| left.used.is_none()),
-            is_complete: self.is_described() && left.is_none_or(|left| left.is_complete),
-            reaches: (left.iter().flat_map(|left| &left.reaches))
+    fn full_entry(&self) -> JournalEntry {
+        let leftovers = self.leftovers.as_ref();
+        let fields = JournalEntryFields {
+            are_all_used: self.overflows() || leftovers.is_some_and(|leftovers| leftovers.used.is_none()),
+            is_complete: self.is_described() && leftovers.is_none_or(|leftovers| leftovers.is_complete),
+            reaches: (leftovers.iter().flat_map(|leftovers| &leftovers.reaches))
                 .chain(&self.reaches)
                 .collect(),
-            sessions: (left.iter().flat_map(|left| &left.sessions))
+            sessions: (leftovers.iter().flat_map(|leftovers| &leftovers.sessions))
                 .chain(self.sessions.values())
                 .collect(),
         };
-        if facts.are_all_used {
-            return Entry::new(&facts, std::iter::empty());
+        if fields.are_all_used {
+            return JournalEntry::new(&fields, std::iter::empty());
         }
-        let before = left.iter().flat_map(|left| left.used.iter().flatten());
-        Entry::new(&facts, before.chain(&self.used))
+        let before = leftovers
+            .iter()
+            .flat_map(|leftovers| leftovers.used.iter().flatten());
+        JournalEntry::new(&fields, before.chain(&self.used))
     }
 
-    fn news(&self) -> Entry {
+    fn incremental_entry(&self) -> JournalEntry {
         let sessions = self.new_sessions.iter();
-        let facts = Facts {
+        let fields = JournalEntryFields {
             are_all_used: false,
             is_complete: self.is_described(),
             reaches: Vec::new(),
             sessions: sessions.filter_map(|number| self.sessions.get(number)).collect(),
         };
-        Entry::new(&facts, self.new_uses.iter())
+        JournalEntry::new(&fields, self.new_uses.iter())
     }
 }
 
 /// Keeps many crashes in a row from growing the journal without end.
-fn bounded(mut left: Leftovers) -> Leftovers {
-    left.used.take_if(|used| used.len() > 2 * USED_MAX);
-    for reach in std::mem::take(&mut left.reaches) {
-        add_new(&mut left.reaches, [reach]);
+fn bounded(mut leftovers: UncleanRunRecord) -> UncleanRunRecord {
+    leftovers.used.take_if(|used| used.len() > 2 * USED_MAX);
+    for reach in std::mem::take(&mut leftovers.reaches) {
+        add_new(&mut leftovers.reaches, [reach]);
     }
-    let oldest = left.sessions.len().saturating_sub(LEFT_SESSIONS_MAX);
-    left.sessions.drain(..oldest);
-    left.is_complete &= oldest == 0;
-    left
+    let oldest = leftovers.sessions.len().saturating_sub(LEFT_SESSIONS_MAX);
+    leftovers.sessions.drain(..oldest);
+    leftovers.is_complete &= oldest == 0;
+    leftovers
 }
 
 /// False if `known` has all of them already.
-fn add_new(known: &mut Vec<Reach>, reaches: impl IntoIterator<Item = Reach>) -> bool {
+fn add_new(known: &mut Vec<UpstreamReach>, reaches: impl IntoIterator<Item = UpstreamReach>) -> bool {
     let before = known.len();
     for reach in reaches {
         if !known.contains(&reach) {
@@ -250,9 +261,9 @@ fn add_new(known: &mut Vec<Reach>, reaches: impl IntoIterator<Item = Reach>) -> 
 /// The most resources that are recorded one by one: 128 KiB.
 pub(super) const USED_MAX: usize = 8192;
 /// Joins may cause 32 commits a second, and [`JOIN_BURST`] more at once.
-const JOIN_COMMIT_PRICE: Duration = Duration::from_micros(31_250);
+const JOIN_COMMIT_INTERVAL: Duration = Duration::from_micros(31_250);
 pub(super) const JOIN_BURST: u32 = 512;
-const LOOK_AFTER: Duration = Duration::from_secs(2);
+const OVERFLOW_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const LEFT_SESSIONS_MAX: usize = 65_536;
 pub(super) const DELAY_MIN: Duration = Duration::from_secs(1);
 /// Each failed commit makes the writer read the whole store again.

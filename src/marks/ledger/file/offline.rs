@@ -4,41 +4,43 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::disk::{Disk, VERSION, VERSION_FLOORS};
-use super::error::{FileError, OpenError};
-use super::folder::Folder;
-use super::journal::Edit;
+use super::database::MarksDatabase;
+use super::disk::{MarksFile, VERSION, VERSION_FLOORS};
+use super::error::{FileOpenError, MarksFileError};
+use super::folder::LockedFolder;
+use super::journal::JournalEdit;
 use super::make_if_never_made;
-use super::record::Head;
-use super::store::Store;
-use crate::marks::ledger::{Change, Contents, FloorChange, Floors, Found, Mark, Whole};
-use crate::observe::Progress;
+use super::record::HeadRecord;
+use crate::marks::ledger::{
+    FloorChange, Floors, LedgerContents, LedgerSnapshot, Mark, MarkChange, RunMarker,
+};
+use crate::observe::ProgressLine;
 
 /// A store that is open for one change.
-pub struct Offline {
-    folder: Folder,
-    store: Store,
-    head: Head,
+pub struct OfflineLedger {
+    folder: LockedFolder,
+    store: MarksDatabase,
+    head: HeadRecord,
 }
 
-impl Offline {
+impl OfflineLedger {
     /// Verifies and reads the store in the folder `path`. Its files and its marker stay as they are, also if
     /// the process is killed meanwhile.
     ///
     /// # Errors
-    /// [`OpenError`]: there is no store, an instance uses it, or it can't be trusted.
-    pub fn look(path: &Path) -> Result<Contents, OpenError> {
-        Offline::look_at_all(path).map(|(whole, _)| whole.contents)
+    /// [`FileOpenError`]: there is no store, an instance uses it, or it can't be trusted.
+    pub fn look(path: &Path) -> Result<LedgerContents, FileOpenError> {
+        OfflineLedger::read_snapshot(path).map(|(snapshot, _)| snapshot.contents)
     }
 
     /// The same with the floors, and with the number of the file's format.
-    pub(crate) fn look_at_all(path: &Path) -> Result<(Whole, u32), OpenError> {
-        let (file, _lock) = Folder::visit(path)?;
-        Disk::open_to_look(&file)
-            .and_then(|disk| contents(|on_mark| Store::look(disk, on_mark)))
-            .map(|(whole, store, _)| {
+    pub(crate) fn read_snapshot(path: &Path) -> Result<(LedgerSnapshot, u32), FileOpenError> {
+        let (file, _lock) = LockedFolder::lock_shared(path)?;
+        MarksFile::open_read_only(&file)
+            .and_then(|disk| contents(|on_mark| MarksDatabase::open_read_only(disk, on_mark)))
+            .map(|(snapshot, store, _)| {
                 (
-                    whole,
+                    snapshot,
                     if store.disk().has_floors() {
                         VERSION_FLOORS
                     } else {
@@ -46,77 +48,77 @@ impl Offline {
                     },
                 )
             })
-            .map_err(|trouble| trouble.at(&file))
+            .map_err(|error| error.into_open_error(&file))
     }
 
     /// Opens the store in the folder `path` for a change, and gives its contents. Makes a store if the folder
     /// never held one.
     ///
     /// # Errors
-    /// [`OpenError`]: an instance uses the store, or it can't be trusted.
-    pub fn open(path: &Path) -> Result<(Offline, Contents), OpenError> {
-        Offline::open_all(path).map(|(store, whole)| (store, whole.contents))
+    /// [`FileOpenError`]: an instance uses the store, or it can't be trusted.
+    pub fn open(path: &Path) -> Result<(OfflineLedger, LedgerContents), FileOpenError> {
+        OfflineLedger::open_with_snapshot(path).map(|(store, snapshot)| (store, snapshot.contents))
     }
 
     /// The same with the floors.
-    pub(crate) fn open_all(path: &Path) -> Result<(Offline, Whole), OpenError> {
-        let mut folder = Folder::claim(path)?;
+    pub(crate) fn open_with_snapshot(path: &Path) -> Result<(OfflineLedger, LedgerSnapshot), FileOpenError> {
+        let mut folder = LockedFolder::lock(path)?;
         let file = folder.marks();
         make_if_never_made(&folder)?;
         let opened = contents(|on_mark| {
-            let opened = Store::open(&file, on_mark)?;
-            folder.sign()?;
+            let opened = MarksDatabase::open(&file, on_mark)?;
+            folder.mark_initialised()?;
             Ok(opened)
         });
-        let (contents, store, head) = opened.map_err(|trouble| trouble.at(&file))?;
-        Ok((Offline { folder, store, head }, contents))
+        let (contents, store, head) = opened.map_err(|error| error.into_open_error(&file))?;
+        Ok((OfflineLedger { folder, store, head }, contents))
     }
 
     /// Makes all changes and the marker durable in one transaction: after a crash, either all of them are
     /// there or none.
     ///
     /// # Errors
-    /// [`OpenError`]: it is not known whether the changes are durable.
-    pub fn change(self, changes: &[Change], marker: Found) -> Result<(), OpenError> {
+    /// [`FileOpenError`]: it is not known whether the changes are durable.
+    pub fn change(self, changes: &[MarkChange], marker: RunMarker) -> Result<(), FileOpenError> {
         self.change_all(changes, &Floors::default(), marker)
     }
 
     /// The same, and the floors rise to these.
     pub(crate) fn change_all(
         self,
-        changes: &[Change],
+        changes: &[MarkChange],
         floors: &Floors,
-        marker: Found,
-    ) -> Result<(), OpenError> {
+        marker: RunMarker,
+    ) -> Result<(), FileOpenError> {
         let of_floors = (!floors.is_empty()).then(|| FloorChange::raising(floors.clone()));
-        let Offline { folder, store, head } = self;
-        let progress = Progress::start("saving the marks", Some(changes.len()));
+        let OfflineLedger { folder, store, head } = self;
+        let progress = ProgressLine::start("saving the marks", Some(changes.len()));
         let changes = changes.iter().inspect(|_| progress.advance());
         // The marks may come from a run that the journal knows nothing of. Its sessions still count.
-        let head = Head {
+        let head = HeadRecord {
             journal: None,
             ..head.marked(marker)
         };
-        let result = match store.commit(&head, changes, of_floors.as_ref(), &Edit::Keep) {
+        let result = match store.commit(&head, changes, of_floors.as_ref(), &JournalEdit::Keep) {
             Ok(_) => store
                 .disk()
                 .undeclare()
-                .and(folder.stands(&store.disk()))
+                .and(folder.check_in_place(&store.disk()))
                 .and(store.close()),
             Err(unfinished) => {
-                store.abandon(&unfinished.trouble);
-                Err(unfinished.trouble)
+                store.abandon(&unfinished.error);
+                Err(unfinished.error)
             }
         };
-        result.map_err(|trouble| trouble.at(&folder.marks()))
+        result.map_err(|error| error.into_open_error(&folder.marks()))
     }
 }
 
 /// Reads all of the store that `open` opens.
 fn contents(
-    open: impl FnOnce(&mut dyn FnMut(&str, Mark)) -> Result<(Store, Head), FileError>,
-) -> Result<(Whole, Store, Head), FileError> {
-    let progress = Progress::start("checking and reading the marks", None);
+    open: impl FnOnce(&mut dyn FnMut(&str, Mark)) -> Result<(MarksDatabase, HeadRecord), MarksFileError>,
+) -> Result<(LedgerSnapshot, MarksDatabase, HeadRecord), MarksFileError> {
+    let progress = ProgressLine::start("checking and reading the marks", None);
     let mut marks = BTreeMap::new();
     let (store, head) = open(&mut |name, mark| {
         progress.advance();
@@ -124,8 +126,8 @@ fn contents(
     })?;
     let mut resets = store.audit_trail(usize::MAX)?;
     resets.reverse();
-    let found = store.left(&head)?;
-    let contents = Contents { marks, resets, found };
+    let found = store.last_run_marker(&head)?;
+    let contents = LedgerContents { marks, resets, found };
     let floors = store.floors(&head)?;
-    Ok((Whole { contents, floors }, store, head))
+    Ok((LedgerSnapshot { contents, floors }, store, head))
 }

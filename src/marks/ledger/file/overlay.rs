@@ -7,42 +7,42 @@ use std::io;
 use parking_lot::Mutex;
 use redb::StorageBackend;
 
-use super::disk::Disk;
-use super::error::FileError;
+use super::disk::MarksFile;
+use super::error::MarksFileError;
 
 /// A file with changes that are in memory only.
 #[derive(Debug)]
-pub(super) struct Overlay {
-    disk: Disk,
-    changes: Mutex<Changes>,
+pub(super) struct MemoryOverlay {
+    disk: MarksFile,
+    changes: Mutex<OverlayChanges>,
 }
 
 #[derive(Debug)]
-struct Changes {
+struct OverlayChanges {
     /// The length that the file would have after the changes.
     len: u64,
     /// How many bytes of the real file still count. The rest was cut off.
     kept: u64,
     /// The changed pages, which replace those of the file.
-    pages: HashMap<u64, Page>,
+    pages: HashMap<u64, OverlayPage>,
 }
 
-type Page = Box<[u8; PAGE]>;
+type OverlayPage = Box<[u8; PAGE]>;
 
-impl Overlay {
-    pub(super) fn over(disk: Disk) -> Result<Overlay, FileError> {
+impl MemoryOverlay {
+    pub(super) fn over(disk: MarksFile) -> Result<MemoryOverlay, MarksFileError> {
         let len = disk
             .len()
-            .map_err(|e| FileError::from_read("read its size", &e))?;
-        let changes = Mutex::new(Changes {
+            .map_err(|e| MarksFileError::from_read("read its size", &e))?;
+        let changes = Mutex::new(OverlayChanges {
             len,
             kept: len,
             pages: HashMap::new(),
         });
-        Ok(Overlay { disk, changes })
+        Ok(MemoryOverlay { disk, changes })
     }
 
-    fn page(&self, changes: &Changes, number: u64) -> io::Result<Page> {
+    fn page(&self, changes: &OverlayChanges, number: u64) -> io::Result<OverlayPage> {
         if let Some(page) = changes.pages.get(&number) {
             return Ok(page.clone());
         }
@@ -54,7 +54,7 @@ impl Overlay {
     }
 }
 
-impl StorageBackend for Overlay {
+impl StorageBackend for MemoryOverlay {
     fn len(&self) -> io::Result<u64> {
         Ok(self.changes.lock().len)
     }
@@ -128,20 +128,20 @@ mod tests {
 
     use redb::StorageBackend as _;
 
-    use super::{Disk, Overlay};
+    use super::{MarksFile, MemoryOverlay};
 
-    fn over(content: &[u8]) -> (tempfile::TempDir, Overlay) {
+    fn over(content: &[u8]) -> (tempfile::TempDir, MemoryOverlay) {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("store");
-        let disk = Disk::create(&path).unwrap();
+        let disk = MarksFile::create(&path).unwrap();
         disk.set_len(content.len() as u64).unwrap();
         disk.write(0, content).unwrap();
         drop(disk);
-        let overlay = Overlay::over(Disk::open_to_look(&path).unwrap()).unwrap();
+        let overlay = MemoryOverlay::over(MarksFile::open_read_only(&path).unwrap()).unwrap();
         (folder, overlay)
     }
 
-    fn read(overlay: &Overlay, offset: u64, len: usize) -> Vec<u8> {
+    fn read(overlay: &MemoryOverlay, offset: u64, len: usize) -> Vec<u8> {
         let mut out = vec![0; len];
         overlay.read(offset, &mut out).unwrap();
         out

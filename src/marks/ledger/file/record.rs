@@ -6,21 +6,21 @@ use std::time::Duration;
 
 use siphasher::sip128::{Hasher128 as _, SipHasher13};
 
-use super::error::FileError;
+use super::error::MarksFileError;
 use crate::base::{Token, TokenFormat};
 use crate::decide::rules::NamePattern;
-use crate::marks::ledger::{Audit, AuditEntry, Floor, Floors, Found, Mark, ms_up};
+use crate::marks::ledger::{AuditEntry, Floor, Floors, Mark, ResetAudit, RunMarker, ceil_millis};
 
 /// The number of records in one table, and the wrapping sum of their hashes. The order of the records doesn't
 /// matter, so a commit can update the digest without reading the other records. It shows a record that is
 /// missing, added or replaced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Digest {
+pub(super) struct TableDigest {
     pub(super) count: u64,
     sum: u128,
 }
 
-impl Digest {
+impl TableDigest {
     pub(super) fn add(&mut self, hash: u128) {
         self.count = self.count.wrapping_add(1);
         self.sum = self.sum.wrapping_add(hash);
@@ -35,11 +35,11 @@ impl Digest {
 /// The record that each commit writes beside its changes: the number of the commit, the digests of all
 /// records, and the marker of the run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Head {
+pub(super) struct HeadRecord {
     /// Grows by one with each commit.
     pub(super) sequence: u64,
-    pub(super) marks: Digest,
-    pub(super) audits: Digest,
+    pub(super) marks: TableDigest,
+    pub(super) audits: TableDigest,
     /// The hash of the record with all floors, if there is one.
     pub(super) floors: Option<u128>,
     /// The checksum of the journal. Older versions write none, so their commits outdate the journal.
@@ -49,40 +49,40 @@ pub(super) struct Head {
     pub(super) settle_ms: u64,
 }
 
-impl Head {
+impl HeadRecord {
     /// The same head with another marker.
-    pub(super) fn marked(self, marker: Found) -> Head {
-        Head {
+    pub(super) fn marked(self, marker: RunMarker) -> HeadRecord {
+        HeadRecord {
             clean: marker.clean,
-            settle_ms: ms_up(marker.settle_after),
+            settle_ms: ceil_millis(marker.settle_after),
             ..self
         }
     }
 
-    pub(super) fn marker(&self) -> Found {
-        Found {
+    pub(super) fn marker(&self) -> RunMarker {
+        RunMarker {
             clean: self.clean,
             settle_after: Duration::from_millis(self.settle_ms),
         }
     }
 }
 
-/// A record's value as the file holds it, and its hash for the [`Digest`].
-pub(super) struct Sealed {
+/// A record's value as the file holds it, and its hash for the [`TableDigest`].
+pub(super) struct SealedRecord {
     pub(super) bytes: Vec<u8>,
     pub(super) hash: u128,
 }
 
-pub(super) fn seal_mark(name: &[u8], mark: &Mark) -> Sealed {
+pub(super) fn seal_mark(name: &[u8], mark: &Mark) -> SealedRecord {
     seal(KIND_MARK, name, mark_body(mark))
 }
 
-pub(super) fn open_mark(name: &[u8], value: &[u8]) -> Result<(Mark, u128), FileError> {
+pub(super) fn open_mark(name: &[u8], value: &[u8]) -> Result<(Mark, u128), MarksFileError> {
     let (mut body, hash) = unseal(KIND_MARK, name, value)?;
     Ok((take_mark(&mut body)?, hash))
 }
 
-pub(super) fn seal_audit(sequence: u64, name: &str, mark: &Mark, audit: &Audit) -> Sealed {
+pub(super) fn seal_audit(sequence: u64, name: &str, mark: &Mark, audit: &ResetAudit) -> SealedRecord {
     let mut body = mark_body(mark);
     for text in [name, &audit.from, &audit.reason, &audit.by] {
         put_text(&mut body, text);
@@ -90,14 +90,14 @@ pub(super) fn seal_audit(sequence: u64, name: &str, mark: &Mark, audit: &Audit) 
     seal(KIND_AUDIT, &sequence.to_be_bytes(), body)
 }
 
-pub(super) fn open_audit(sequence: u64, value: &[u8]) -> Result<(AuditEntry, u128), FileError> {
+pub(super) fn open_audit(sequence: u64, value: &[u8]) -> Result<(AuditEntry, u128), MarksFileError> {
     let (mut body, hash) = unseal(KIND_AUDIT, &sequence.to_be_bytes(), value)?;
     let body = &mut body;
     let entry = AuditEntry {
         sequence,
         mark: take_mark(body)?,
         name: take_text(body)?,
-        audit: Audit {
+        audit: ResetAudit {
             from: take_text(body)?,
             reason: take_text(body)?,
             by: take_text(body)?,
@@ -106,7 +106,7 @@ pub(super) fn open_audit(sequence: u64, value: &[u8]) -> Result<(AuditEntry, u12
     Ok((entry, hash))
 }
 
-pub(super) fn seal_floors(floors: &Floors) -> Sealed {
+pub(super) fn seal_floors(floors: &Floors) -> SealedRecord {
     let mut body = Vec::new();
     for floor in floors.all() {
         body.extend(mark_body(&floor.mark));
@@ -115,19 +115,19 @@ pub(super) fn seal_floors(floors: &Floors) -> Sealed {
     seal(KIND_FLOORS, b"", body)
 }
 
-pub(super) fn open_floors(value: &[u8]) -> Result<(Floors, u128), FileError> {
+pub(super) fn open_floors(value: &[u8]) -> Result<(Floors, u128), MarksFileError> {
     let (mut body, hash) = unseal(KIND_FLOORS, b"", value)?;
     let mut floors = Floors::default();
     while !body.is_empty() {
         let mark = take_mark(&mut body)?;
         let pattern = NamePattern::parse(&take_text(&mut body)?);
-        let pattern = pattern.ok_or_else(|| FileError::damaged("a floor has no valid pattern"))?;
+        let pattern = pattern.ok_or_else(|| MarksFileError::damaged("a floor has no valid pattern"))?;
         floors.raise(&Floor { pattern, mark });
     }
     Ok((floors, hash))
 }
 
-pub(super) fn seal_head(head: &Head) -> Vec<u8> {
+pub(super) fn seal_head(head: &HeadRecord) -> Vec<u8> {
     let mut body = head.sequence.to_le_bytes().to_vec();
     for digest in [head.marks, head.audits] {
         body.extend_from_slice(&digest.count.to_le_bytes());
@@ -141,10 +141,10 @@ pub(super) fn seal_head(head: &Head) -> Vec<u8> {
     seal(KIND_HEAD, b"", body).bytes
 }
 
-pub(super) fn open_head(value: &[u8]) -> Result<Head, FileError> {
+pub(super) fn open_head(value: &[u8]) -> Result<HeadRecord, MarksFileError> {
     let (mut body, _) = unseal(KIND_HEAD, b"", value)?;
     let body = &mut body;
-    Ok(Head {
+    Ok(HeadRecord {
         sequence: take_number(body)?,
         marks: take_digest(body)?,
         audits: take_digest(body)?,
@@ -157,20 +157,20 @@ pub(super) fn open_head(value: &[u8]) -> Result<Head, FileError> {
 
 /// Appends the checksum. `kind` and `key` are part of it, so that a record can't stand in another one's
 /// place.
-pub(super) fn seal(kind: u8, key: &[u8], mut body: Vec<u8>) -> Sealed {
+pub(super) fn seal(kind: u8, key: &[u8], mut body: Vec<u8>) -> SealedRecord {
     let hash = hash(kind, key, &body);
     body.extend_from_slice(&checksum(hash));
-    Sealed { bytes: body, hash }
+    SealedRecord { bytes: body, hash }
 }
 
 /// Verifies the checksum, and gives the body and its hash.
-pub(super) fn unseal<'v>(kind: u8, key: &[u8], value: &'v [u8]) -> Result<(&'v [u8], u128), FileError> {
+pub(super) fn unseal<'v>(kind: u8, key: &[u8], value: &'v [u8]) -> Result<(&'v [u8], u128), MarksFileError> {
     let (body, sum) = value
         .split_last_chunk()
-        .ok_or_else(|| FileError::damaged("a record is too short"))?;
+        .ok_or_else(|| MarksFileError::damaged("a record is too short"))?;
     let hash = hash(kind, key, body);
     if checksum(hash) != *sum {
-        return Err(FileError::damaged("a record's checksum does not match"));
+        return Err(MarksFileError::damaged("a record's checksum does not match"));
     }
     Ok((body, hash))
 }
@@ -185,7 +185,7 @@ fn mark_body(mark: &Mark) -> Vec<u8> {
     [&token[..], &[format], &raised_at_ms].concat()
 }
 
-fn take_mark(body: &mut &[u8]) -> Result<Mark, FileError> {
+fn take_mark(body: &mut &[u8]) -> Result<Mark, MarksFileError> {
     Ok(Mark {
         token: Token(u128::from_le_bytes(take(body)?)),
         format: match take(body)? {
@@ -194,7 +194,7 @@ fn take_mark(body: &mut &[u8]) -> Result<Mark, FileError> {
             [2] => TokenFormat::Pair,
             [other] => {
                 let what = format!("a mark has the unknown token format {other}");
-                return Err(FileError::Damaged(what));
+                return Err(MarksFileError::Damaged(what));
             }
         },
         raised_at_ms: take_number(body)?,
@@ -206,30 +206,30 @@ fn put_text(body: &mut Vec<u8>, text: &str) {
     body.extend_from_slice(text.as_bytes());
 }
 
-fn take_text(body: &mut &[u8]) -> Result<String, FileError> {
+fn take_text(body: &mut &[u8]) -> Result<String, MarksFileError> {
     let len = usize::try_from(take_number(body)?).ok();
     let (text, rest) = len
         .and_then(|len| body.split_at_checked(len))
-        .ok_or_else(|| FileError::damaged("a text is cut short"))?;
+        .ok_or_else(|| MarksFileError::damaged("a text is cut short"))?;
     *body = rest;
-    String::from_utf8(text.to_vec()).map_err(|_| FileError::damaged("a text is not UTF-8"))
+    String::from_utf8(text.to_vec()).map_err(|_| MarksFileError::damaged("a text is not UTF-8"))
 }
 
-fn take_digest(body: &mut &[u8]) -> Result<Digest, FileError> {
-    Ok(Digest {
+fn take_digest(body: &mut &[u8]) -> Result<TableDigest, MarksFileError> {
+    Ok(TableDigest {
         count: take_number(body)?,
         sum: u128::from_le_bytes(take(body)?),
     })
 }
 
-fn take_number(body: &mut &[u8]) -> Result<u64, FileError> {
+fn take_number(body: &mut &[u8]) -> Result<u64, MarksFileError> {
     take(body).map(u64::from_le_bytes)
 }
 
-fn take<const N: usize>(body: &mut &[u8]) -> Result<[u8; N], FileError> {
+fn take<const N: usize>(body: &mut &[u8]) -> Result<[u8; N], MarksFileError> {
     let (first, rest) = body
         .split_first_chunk()
-        .ok_or_else(|| FileError::damaged("a record is cut short"))?;
+        .ok_or_else(|| MarksFileError::damaged("a record is cut short"))?;
     *body = rest;
     Ok(*first)
 }
@@ -257,9 +257,11 @@ const KIND_FLOORS: u8 = 4;
 
 #[cfg(test)]
 mod tests {
-    use super::{Digest, Head, open_audit, open_head, open_mark, seal_audit, seal_head, seal_mark};
+    use super::{
+        HeadRecord, TableDigest, open_audit, open_head, open_mark, seal_audit, seal_head, seal_mark,
+    };
     use crate::base::{Token, TokenFormat};
-    use crate::marks::ledger::{Audit, Mark};
+    use crate::marks::ledger::{Mark, ResetAudit};
 
     fn mark(token: u128) -> Mark {
         Mark {
@@ -273,7 +275,7 @@ mod tests {
     fn what_is_sealed_is_read_back() {
         let sealed = seal_mark(b"a", &mark(u128::MAX));
         assert_eq!(open_mark(b"a", &sealed.bytes), Ok((mark(u128::MAX), sealed.hash)));
-        let audit = Audit {
+        let audit = ResetAudit {
             from: "9".into(),
             reason: "größer".into(),
             by: String::new(),
@@ -284,14 +286,14 @@ mod tests {
             (entry.sequence, entry.name.as_str(), entry.audit),
             (7, "a/b", audit)
         );
-        let head = Head {
+        let head = HeadRecord {
             sequence: 5,
             clean: true,
             settle_ms: 9,
-            ..Head::default()
+            ..HeadRecord::default()
         };
         for (floors, journal) in [(None, None), (Some(3), None), (None, Some(4)), (Some(3), Some(4))] {
-            let head = Head {
+            let head = HeadRecord {
                 floors,
                 journal,
                 ..head
@@ -317,7 +319,7 @@ mod tests {
     #[test]
     fn a_digest_shows_a_replaced_record_and_no_order() {
         let hashes = [1, 2, 3].map(|n| seal_mark(b"a", &mark(n)).hash);
-        let (mut one, mut other) = (Digest::default(), Digest::default());
+        let (mut one, mut other) = (TableDigest::default(), TableDigest::default());
         hashes.iter().for_each(|h| one.add(*h));
         hashes.iter().rev().for_each(|h| other.add(*h));
         assert_eq!(one, other);

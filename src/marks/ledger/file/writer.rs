@@ -15,199 +15,214 @@ use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
 
-use super::disk::{Disk, forget_cache};
-use super::error::{FileError, WAY_OUT};
-use super::folder::Folder;
-use super::inbox::Inbox;
-use super::journal::Edit;
+use super::compaction::CompactionPolicy;
+use super::database::{FailedCommit, MarksDatabase};
+use super::disk::{MarksFile, drop_page_cache};
+use super::error::{MarksFileError, RECOVERY_HINT};
+use super::folder::LockedFolder;
+use super::inbox::JournalInbox;
+use super::journal::JournalEdit;
 use super::journal_state::JournalState;
-use super::pace::Pace;
-use super::record::Head;
-use super::slack::Slack;
-use super::store::{Store, Unfinished};
-use crate::marks::ledger::gathering::Gathering;
-use crate::marks::ledger::{Change, Done, FloorChange, Found, StoreError, tell};
+use super::linger::CommitLinger;
+use super::record::HeadRecord;
+use crate::marks::ledger::submit_barrier::SubmitBarrier;
+use crate::marks::ledger::{CommitCallback, FloorChange, LedgerError, MarkChange, RunMarker, notify_callers};
 
 /// What the ledger's thread shares with the threads that use the ledger.
-pub(super) struct Shared {
+pub(super) struct FileLedgerShared {
     /// The open store, or why it is down.
-    pub(super) store: RwLock<Result<Store, StoreError>>,
+    pub(super) store: RwLock<Result<MarksDatabase, LedgerError>>,
     /// Whether the next start would notice a crash of this run. Until then nothing that is fenced may be
     /// sent.
     pub(super) marked: AtomicBool,
     /// Whether the latest commit has failed. The log says it once.
     pub(super) failing: AtomicBool,
-    pub(super) gathering: Gathering,
-    pub(super) pace: Pace,
-    pub(super) inbox: Inbox,
+    pub(super) submit_barrier: SubmitBarrier,
+    pub(super) linger: CommitLinger,
+    pub(super) inbox: JournalInbox,
 }
 
-impl Shared {
+impl FileLedgerShared {
     /// Reads from the store if it is open. The store stays open until the read is over.
-    pub(super) fn read<T>(&self, work: impl FnOnce(&Store) -> Result<T, FileError>) -> Result<T, StoreError> {
+    pub(super) fn read<T>(
+        &self,
+        work: impl FnOnce(&MarksDatabase) -> Result<T, MarksFileError>,
+    ) -> Result<T, LedgerError> {
         match &*self.store.read() {
-            Ok(store) => work(store).map_err(|trouble| trouble.told()),
+            Ok(store) => work(store).map_err(|error| error.to_ledger_error()),
             Err(error) => Err(error.clone()),
         }
     }
 
-    fn take(&self, instead: StoreError) -> Option<Store> {
+    fn take(&self, instead: LedgerError) -> Option<MarksDatabase> {
         std::mem::replace(&mut *self.store.write(), Err(instead)).ok()
     }
 }
 
 /// A request to the ledger's thread. The keeper bounds how many raises wait at once, and so the length of the
 /// queue.
-pub(super) enum Job {
-    Change(Change, Done),
+pub(super) enum FileJob {
+    Change(MarkChange, CommitCallback),
     /// The inbox has its first note, or the first one that a caller waits for.
-    Notes,
-    Floors(FloorChange, Done),
-    Settle(Duration, SyncSender<Result<(), StoreError>>),
-    Close(bool, SyncSender<Result<(), StoreError>>),
+    JournalEvents,
+    Floors(FloorChange, CommitCallback),
+    Settle(Duration, SyncSender<Result<(), LedgerError>>),
+    Close(bool, SyncSender<Result<(), LedgerError>>),
     Stop,
 }
 
-pub(super) struct Writer {
-    pub(super) shared: Arc<Shared>,
-    pub(super) folder: Folder,
+pub(super) struct FileWriter {
+    pub(super) shared: Arc<FileLedgerShared>,
+    pub(super) folder: LockedFolder,
     /// The file that must be at the store's path. It stays open and locked while the store is down.
-    pub(super) disk: Disk,
+    pub(super) disk: MarksFile,
     /// The latest head that was acknowledged. The store must hold exactly this one, or that of the one commit
     /// that was attempted after it.
-    pub(super) head: Head,
+    pub(super) head: HeadRecord,
     /// What each commit of this run writes beside its changes, until the run ends.
-    pub(super) marker: Found,
+    pub(super) marker: RunMarker,
     /// How the store may come back. `None` while it is open, and once it can't come back.
-    pub(super) down: Option<Down>,
+    pub(super) outage: Option<OutageState>,
     /// Whether the latest commit's witness is written and not yet synced.
     pub(super) witness_pending: bool,
-    pub(super) slack: Slack,
+    pub(super) compaction: CompactionPolicy,
     pub(super) journal: JournalState,
     /// When the notes are taken that nobody waits for.
-    pub(super) notes_due: Option<Instant>,
+    pub(super) events_due: Option<Instant>,
     /// Whether it is durable that the journal is not declared.
     pub(super) is_revoked: bool,
     pub(super) on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
 }
 
 /// The store is down and may come back.
-pub(super) struct Down {
+pub(super) struct OutageState {
     /// The heads that the store may hold.
-    known: Vec<Head>,
+    known: Vec<HeadRecord>,
     /// Whether the store has to go on in a new file, because the old one may not reach the disk.
-    remake: bool,
+    needs_new_file: bool,
     /// Whether the open files are not the ones at the store's path. The log says it once.
     displaced: bool,
     retry_at: Instant,
     pause: Duration,
 }
 
-impl Writer {
-    pub(super) fn run(mut self, jobs: &Receiver<Job>) {
+impl FileWriter {
+    pub(super) fn run(mut self, jobs: &Receiver<FileJob>) {
         // If this run has begun without room for a commit, the store can at least be read.
-        let _still_full = self.come_back(false);
+        let _still_full = self.ensure_open(false);
         // The job that came after a batch of changes.
         let mut next = None;
         loop {
             match next.take().or_else(|| self.wait(jobs)) {
-                Some(Job::Change(change, done)) => next = self.gather(vec![(change, done)], jobs),
-                Some(Job::Notes) if self.has_waiting_notes() => next = self.gather(Vec::new(), jobs),
-                Some(Job::Notes) => {}
-                Some(Job::Floors(change, done)) => {
+                Some(FileJob::Change(change, done)) => {
+                    next = self.gather_and_commit(vec![(change, done)], jobs)
+                }
+                Some(FileJob::JournalEvents) if self.has_waiting_events() => {
+                    next = self.gather_and_commit(Vec::new(), jobs)
+                }
+                Some(FileJob::JournalEvents) => {}
+                Some(FileJob::Floors(change, done)) => {
                     let result = self.commit(self.marker, &[], Some(&change));
-                    self.answer([done], &result);
+                    self.notify_callers([done], &result);
                     // Only after a commit is the head sure to have the marker of this run.
                     if result.is_ok() {
-                        self.shrink();
+                        self.compact();
                     }
                 }
-                Some(Job::Settle(wait, reply)) => {
+                Some(FileJob::Settle(wait, reply)) => {
                     let _ = reply.send(self.set_settle(wait));
                 }
-                Some(Job::Close(clean, reply)) => {
+                Some(FileJob::Close(clean, reply)) => {
                     let _ = reply.send(self.close(clean));
                 }
-                Some(Job::Stop) => break,
-                None if self.is_journal_due() || self.needs_commit() => self.batch(Vec::new()),
-                None => self.carry_witness(),
+                Some(FileJob::Stop) => break,
+                None if self.is_journal_due() || self.needs_commit() => self.commit_batch(Vec::new()),
+                None => self.sync_witness(),
             }
         }
         self.close_inbox();
         // Without a close, the marker still says that this run is not cleanly ended.
-        if let Some(store) = self.shared.take(StoreError::Closed) {
+        if let Some(store) = self.shared.take(LedgerError::Closed) {
             let _ = store.close();
         }
     }
 
     /// Commits the batch together with all that has come since. Returns the first job that can't share the commit.
-    fn gather(&mut self, mut batch: Vec<(Change, Done)>, jobs: &Receiver<Job>) -> Option<Job> {
-        self.shared.pace.wait();
-        self.shared.gathering.wait(GATHERING_MAX);
+    fn gather_and_commit(
+        &mut self,
+        mut batch: Vec<(MarkChange, CommitCallback)>,
+        jobs: &Receiver<FileJob>,
+    ) -> Option<FileJob> {
+        self.shared.linger.wait();
+        self.shared.submit_barrier.wait(SUBMIT_WAIT_MAX);
         let mut next = None;
         while next.is_none() && batch.len() < BATCH_MAX {
             match jobs.try_recv() {
-                Ok(Job::Change(change, done)) => batch.push((change, done)),
-                Ok(Job::Notes) => {}
+                Ok(FileJob::Change(change, done)) => batch.push((change, done)),
+                Ok(FileJob::JournalEvents) => {}
                 Ok(other) => next = Some(other),
                 Err(_) => break,
             }
         }
-        self.batch(batch);
+        self.commit_batch(batch);
         next
     }
 
     /// Whether the thread has to try a commit without waiting for a raise: to mark this run, or to open the
     /// store again. Operators and reloads need to read it.
     fn needs_commit(&self) -> bool {
-        !self.shared.marked.load(Ordering::Relaxed) || self.down.is_some()
+        !self.shared.marked.load(Ordering::Relaxed) || self.outage.is_some()
     }
 
     /// The next job, or `None` if none came for so long that there is other work to do.
-    fn wait(&self, jobs: &Receiver<Job>) -> Option<Job> {
-        let patience = if self.needs_commit() {
+    fn wait(&self, jobs: &Receiver<FileJob>) -> Option<FileJob> {
+        let timeout = if self.needs_commit() {
             RETRY_PAUSE
         } else if self.witness_pending {
-            QUIET
+            WITNESS_SYNC_DELAY
         } else if let Some(due) = self.journal_due() {
             due.saturating_duration_since(Instant::now())
         } else {
-            return Some(jobs.recv().unwrap_or(Job::Stop));
+            return Some(jobs.recv().unwrap_or(FileJob::Stop));
         };
-        match jobs.recv_timeout(patience) {
+        match jobs.recv_timeout(timeout) {
             Ok(job) => Some(job),
             Err(RecvTimeoutError::Timeout) => None,
-            Err(RecvTimeoutError::Disconnected) => Some(Job::Stop),
+            Err(RecvTimeoutError::Disconnected) => Some(FileJob::Stop),
         }
     }
 
-    fn batch(&mut self, batch: Vec<(Change, Done)>) {
+    fn commit_batch(&mut self, batch: Vec<(MarkChange, CommitCallback)>) {
         let started = Instant::now();
         let result = self.commit(self.marker, &batch, None);
-        self.shared.pace.note_commit(batch.len(), started.elapsed());
-        self.answer(batch.into_iter().map(|(_, done)| done), &result);
+        self.shared.linger.record_commit(batch.len(), started.elapsed());
+        self.notify_callers(batch.into_iter().map(|(_, done)| done), &result);
     }
 
-    fn answer(&mut self, callers: impl IntoIterator<Item = Done>, result: &Result<(), StoreError>) {
-        tell(callers, result);
+    fn notify_callers(
+        &mut self,
+        callers: impl IntoIterator<Item = CommitCallback>,
+        result: &Result<(), LedgerError>,
+    ) {
+        notify_callers(callers, result);
         // If the disk is full, the store was only closed, and can be opened again for reading. And files that
         // were moved away may be back.
-        if self.down.as_ref().is_some_and(|down| !down.remake) {
-            let _ = self.come_back(false);
+        if self.outage.as_ref().is_some_and(|outage| !outage.needs_new_file) {
+            let _ = self.ensure_open(false);
         }
     }
 
     /// Goes on in a new file if most of this one is unused.
-    fn shrink(&mut self) {
-        let size = |disk: &Disk| disk.metadata().map_or(0, |metadata| metadata.len());
+    fn compact(&mut self) {
+        let size = |disk: &MarksFile| disk.metadata().map_or(0, |metadata| metadata.len());
         let marks = self.head.marks.count;
-        if !self.slack.is_large(size(&self.disk), marks) {
+        if !self.compaction.should_compact(size(&self.disk), marks) {
             return;
         }
         let made = match &*self.shared.store.read() {
-            Ok(store) => remade(&self.folder, &mut self.disk, store, &self.head).map_err(|trouble| {
-                let is_in_place = self.folder.stands(&store.disk()).is_ok();
-                (trouble, is_in_place)
+            Ok(store) => copy_to_new_file(&self.folder, &mut self.disk, store, &self.head).map_err(|error| {
+                let is_in_place = self.folder.check_in_place(&store.disk()).is_ok();
+                (error, is_in_place)
             }),
             Err(_) => return,
         };
@@ -215,27 +230,27 @@ impl Writer {
             Ok(made) => {
                 let old = std::mem::replace(&mut *self.shared.store.write(), Ok(made));
                 if let Ok(old) = old {
-                    old.abandon(&FileError::Broken("replaced by a new file".into()));
+                    old.abandon(&MarksFileError::Broken("replaced by a new file".into()));
                 }
                 // That commit declares the journal in the new file.
                 self.journal.rewrite_soon(Instant::now());
             }
-            Err((trouble, true)) => {
-                tracing::warn!(%trouble, "the file of the marks could not be made smaller, and stays as it is");
+            Err((error, true)) => {
+                tracing::warn!(trouble = %error, "the file of the marks could not be made smaller, and stays as it is");
                 let _the_next_start_does_it = self.folder.discard_unfinished();
             }
-            Err((trouble, false)) => {
+            Err((error, false)) => {
                 // The name of the new file may not be durable.
-                let trouble = FileError::Broken(trouble.to_string());
+                let error = MarksFileError::Broken(error.to_string());
                 let attempted = None;
-                self.go_down(Unfinished { trouble, attempted });
+                self.close_after_failure(FailedCommit { error, attempted });
             }
         }
-        self.slack.learn(size(&self.disk), marks);
+        self.compaction.record_size(size(&self.disk), marks);
     }
 
-    fn set_settle(&mut self, settle_after: Duration) -> Result<(), StoreError> {
-        let marker = Found {
+    fn set_settle(&mut self, settle_after: Duration) -> Result<(), LedgerError> {
+        let marker = RunMarker {
             settle_after,
             ..self.marker
         };
@@ -244,63 +259,67 @@ impl Writer {
         Ok(())
     }
 
-    fn close(&mut self, clean: bool) -> Result<(), StoreError> {
+    fn close(&mut self, clean: bool) -> Result<(), LedgerError> {
         self.close_inbox();
         // The store must come back now, because there is no later attempt.
-        let mut result = self.come_back(true);
+        let mut result = self.ensure_open(true);
         if clean && result.is_ok() {
-            result = self.commit(Found { clean, ..self.marker }, &[], None);
+            result = self.commit(RunMarker { clean, ..self.marker }, &[], None);
         }
-        if clean && matches!(result, Err(StoreError::Full(_))) && self.head.clean {
+        if clean && matches!(result, Err(LedgerError::Full(_))) && self.head.clean {
             // The last commit is the clean end of an earlier run. Only our page says that a run has begun
             // since.
-            let unmarked = self.disk.again().and_then(|disk| disk.unmark());
-            result = unmarked.map_err(|trouble| trouble.told());
+            let unmarked = self.disk.without_fault().and_then(|disk| disk.unmark());
+            result = unmarked.map_err(|error| error.to_ledger_error());
         }
-        if let Some(store) = self.shared.take(StoreError::Closed)
-            && let Err(trouble) = store.close()
+        if let Some(store) = self.shared.take(LedgerError::Closed)
+            && let Err(error) = store.close()
         {
-            tracing::warn!(%trouble, "the file of the marks was not closed properly; the next start repairs it");
+            tracing::warn!(trouble = %error, "the file of the marks was not closed properly; the next start repairs it");
         }
-        self.down = None;
+        self.outage = None;
         result
     }
 
     /// Makes the marker, the changes and the notes durable in one transaction, if there is anything new.
     fn commit(
         &mut self,
-        marker: Found,
-        batch: &[(Change, Done)],
+        marker: RunMarker,
+        batch: &[(MarkChange, CommitCallback)],
         of_floors: Option<&FloorChange>,
-    ) -> Result<(), StoreError> {
+    ) -> Result<(), LedgerError> {
         let is_asked_for =
             !batch.is_empty() || of_floors.is_some() || marker != self.marker || self.needs_commit();
-        let is_open = self.come_back(false);
-        let (turn, started) = (self.begin_turn(batch), Instant::now());
-        let is_over = marker.clean && !self.shared.inbox.keeps.load(Ordering::Acquire);
-        let edit = if is_over { &Edit::Delete } else { &turn.edit };
-        let is_needed = is_asked_for || !matches!(edit, Edit::Keep);
+        let is_open = self.ensure_open(false);
+        let (journal_batch, started) = (self.begin_journal_batch(batch), Instant::now());
+        let is_over = marker.clean && !self.shared.inbox.keeps_journal.load(Ordering::Acquire);
+        let edit = if is_over {
+            &JournalEdit::Delete
+        } else {
+            &journal_batch.edit
+        };
+        let is_needed = is_asked_for || !matches!(edit, JournalEdit::Keep);
         let result = is_open.and_then(|()| match is_needed {
             true => self.write(marker, batch, of_floors, edit),
             false => Ok(()),
         });
-        if result.is_ok() && (is_asked_for || is_needed && turn.has_requests) {
+        if result.is_ok() && (is_asked_for || is_needed && journal_batch.has_requests) {
             (self.on_commit)(started.elapsed());
         }
-        self.end_turn(turn.waiting, &result);
+        self.end_journal_batch(journal_batch.waiting, &result);
         result
     }
 
     fn write(
         &mut self,
-        marker: Found,
-        batch: &[(Change, Done)],
+        marker: RunMarker,
+        batch: &[(MarkChange, CommitCallback)],
         of_floors: Option<&FloorChange>,
-        edit: &Edit,
-    ) -> Result<(), StoreError> {
-        if let Err(trouble) = self.folder.stands(&self.disk) {
+        edit: &JournalEdit,
+    ) -> Result<(), LedgerError> {
+        if let Err(error) = self.folder.check_in_place(&self.disk) {
             let attempted = None;
-            return Err(self.go_down(Unfinished { trouble, attempted }));
+            return Err(self.close_after_failure(FailedCommit { error, attempted }));
         }
         let changes = batch.iter().map(|(change, _)| change);
         let result = match &*self.shared.store.read() {
@@ -310,13 +329,13 @@ impl Writer {
         let result = result.and_then(|next| {
             // Checked again after the fsync: if the files were moved meanwhile, the next start won't find this
             // commit.
-            let stands = self.folder.stands(&self.disk);
-            self.is_revoked &= stands.is_err();
-            let declared =
-                stands.and_then(|()| declare(&mut self.folder, &self.disk, &next, self.journal.has_begun()));
-            Unfinished::after(next, declared)
+            let in_place = self.folder.check_in_place(&self.disk);
+            self.is_revoked &= in_place.is_err();
+            let declared = in_place
+                .and_then(|()| declare(&mut self.folder, &self.disk, &next, self.journal.has_begun()));
+            FailedCommit::after(next, declared)
         });
-        self.head = result.map_err(|unfinished| self.go_down(unfinished))?;
+        self.head = result.map_err(|unfinished| self.close_after_failure(unfinished))?;
         self.witness_pending = true;
         self.shared.marked.store(true, Ordering::Release);
         if self.shared.failing.swap(false, Ordering::Relaxed) {
@@ -326,34 +345,37 @@ impl Writer {
     }
 
     /// Carries the latest witness to the disk while nothing else is to do. Otherwise the next commit does it.
-    fn carry_witness(&mut self) {
+    fn sync_witness(&mut self) {
         self.witness_pending = false;
         let is_open = self.shared.store.read().is_ok();
-        if is_open && let Err(trouble) = self.disk.sync() {
+        if is_open && let Err(error) = self.disk.sync() {
             let attempted = None;
-            self.go_down(Unfinished { trouble, attempted });
+            self.close_after_failure(FailedCommit { error, attempted });
         }
     }
 
-    /// Closes the store after a failure, until [`Writer::come_back`] opens it again.
-    pub(super) fn go_down(&mut self, unfinished: Unfinished) -> StoreError {
-        let Unfinished { trouble, attempted } = unfinished;
-        let error = trouble.told();
-        let displaced = matches!(trouble, FileError::Displaced(_));
+    /// Closes the store after a failure, until [`FileWriter::ensure_open`] opens it again.
+    pub(super) fn close_after_failure(&mut self, unfinished: FailedCommit) -> LedgerError {
+        let FailedCommit {
+            error: lock_error,
+            attempted,
+        } = unfinished;
+        let error = lock_error.to_ledger_error();
+        let displaced = matches!(lock_error, MarksFileError::Displaced(_));
         if displaced {
-            say_displaced(&trouble);
+            log_displaced(&lock_error);
         } else if !self.shared.failing.swap(true, Ordering::Relaxed) {
-            tracing::warn!(file = %self.folder.marks().display(), %trouble, "a commit failed; raises are refused until one succeeds");
+            tracing::warn!(file = %self.folder.marks().display(), trouble = %lock_error, "a commit failed; raises are refused until one succeeds");
         }
         if let Some(store) = self.shared.take(error.clone()) {
-            store.abandon(&trouble);
+            store.abandon(&lock_error);
         }
-        self.down = Some(Down {
+        self.outage = Some(OutageState {
             known: [self.head]
                 .into_iter()
                 .chain(attempted.map(|head| *head))
                 .collect(),
-            remake: taints_file(&trouble),
+            needs_new_file: taints_file(&lock_error),
             displaced,
             retry_at: Instant::now(),
             pause: PAUSE_MIN,
@@ -363,49 +385,49 @@ impl Writer {
 
     /// Whether the store is down, and has to go on in a new file.
     pub(super) fn needs_new_file(&self) -> bool {
-        self.down.as_ref().is_some_and(|down| down.remake)
+        self.outage.as_ref().is_some_and(|outage| outage.needs_new_file)
     }
 
     /// Makes sure that the store is open. If it needs a new file, the attempts have growing pauses between
     /// them; `now` means to try at once.
-    fn come_back(&mut self, now: bool) -> Result<(), StoreError> {
+    fn ensure_open(&mut self, now: bool) -> Result<(), LedgerError> {
         let Err(unavailable) = self.shared.read(|_| Ok(())) else {
             return Ok(());
         };
-        let Some(down) = &mut self.down else {
+        let Some(outage) = &mut self.outage else {
             return Err(unavailable);
         };
-        if down.remake && !now && Instant::now() < down.retry_at {
+        if outage.needs_new_file && !now && Instant::now() < outage.retry_at {
             return Err(unavailable);
         }
-        let remake = down.remake.then_some(self.marker);
-        let error = match reopen(&self.folder, &mut self.disk, &down.known, remake) {
+        let needs_new_file = outage.needs_new_file.then_some(self.marker);
+        let error = match reopen(&self.folder, &mut self.disk, &outage.known, needs_new_file) {
             Ok((store, head)) => {
                 self.head = head;
-                self.down = None;
+                self.outage = None;
                 *self.shared.store.write() = Ok(store);
                 return Ok(());
             }
-            Err(trouble @ (FileError::Damaged(_) | FileError::Version(_))) => {
+            Err(lock_error @ (MarksFileError::Damaged(_) | MarksFileError::Version(_))) => {
                 tracing::error!(
                     file = %self.folder.marks().display(),
-                    %trouble,
+                    trouble = %lock_error,
                     "after a failed write the file of the marks does not hold what was acknowledged, so raises are refused from now \
-                     on. Stop this gate; {WAY_OUT}"
+                     on. Stop this gate; {RECOVERY_HINT}"
                 );
-                self.down = None;
-                trouble.told()
+                self.outage = None;
+                lock_error.to_ledger_error()
             }
-            Err(trouble) => {
-                let displaced = matches!(trouble, FileError::Displaced(_));
-                if displaced && !down.displaced {
-                    say_displaced(&trouble);
+            Err(lock_error) => {
+                let displaced = matches!(lock_error, MarksFileError::Displaced(_));
+                if displaced && !outage.displaced {
+                    log_displaced(&lock_error);
                 }
-                down.displaced = displaced;
-                down.remake |= taints_file(&trouble);
-                down.retry_at = Instant::now() + down.pause;
-                down.pause = (down.pause * 2).min(PAUSE_MAX);
-                trouble.told()
+                outage.displaced = displaced;
+                outage.needs_new_file |= taints_file(&lock_error);
+                outage.retry_at = Instant::now() + outage.pause;
+                outage.pause = (outage.pause * 2).min(PAUSE_MAX);
+                lock_error.to_ledger_error()
             }
         };
         *self.shared.store.write() = Err(error.clone());
@@ -414,55 +436,60 @@ impl Writer {
 }
 
 /// Whether the file can't be trusted after this failure, because it is not known what has reached the disk.
-fn taints_file(trouble: &FileError) -> bool {
-    !matches!(trouble, FileError::Full(_) | FileError::Displaced(_))
+fn taints_file(error: &MarksFileError) -> bool {
+    !matches!(error, MarksFileError::Full(_) | MarksFileError::Displaced(_))
 }
 
-fn say_displaced(trouble: &FileError) {
+fn log_displaced(error: &MarksFileError) {
     tracing::error!(
-        %trouble,
+        trouble = %error,
         "the files of the marks are not where they were, so raises are refused until the same files are there again. Put them \
-         back, or stop this gate. If only the lock file is gone, start it again then; if the marks are lost: {WAY_OUT}"
+         back, or stop this gate. If only the lock file is gone, start it again then; if the marks are lost: {RECOVERY_HINT}"
     );
 }
 
-/// Reads all of the store again, and compares it with the `known` heads. With `remake` the store goes on in a
+/// Reads all of the store again, and compares it with the `known` heads. With `needs_new_file` the store goes on in a
 /// new file, which has that marker and replaces `disk`.
 fn reopen(
-    folder: &Folder,
-    disk: &mut Disk,
-    known: &[Head],
-    remake: Option<Found>,
-) -> Result<(Store, Head), FileError> {
-    folder.stands(disk)?;
-    if remake.is_some() {
-        forget_cache(&folder.marks());
+    folder: &LockedFolder,
+    disk: &mut MarksFile,
+    known: &[HeadRecord],
+    needs_new_file: Option<RunMarker>,
+) -> Result<(MarksDatabase, HeadRecord), MarksFileError> {
+    folder.check_in_place(disk)?;
+    if needs_new_file.is_some() {
+        drop_page_cache(&folder.marks());
     }
-    *disk = disk.again()?;
-    let (store, found) = Store::read(disk.clone(), &mut |_, _| ())?;
+    *disk = disk.without_fault()?;
+    let (store, found) = MarksDatabase::read(disk.clone(), &mut |_, _| ())?;
     if !known.contains(&found) {
-        return Err(FileError::Damaged(format!(
+        return Err(MarksFileError::Damaged(format!(
             "it holds commit {}, which is not the one that was acknowledged",
             found.sequence
         )));
     }
-    let Some(marker) = remake else {
+    let Some(marker) = needs_new_file else {
         return Ok((store, found));
     };
     // The new head has the marker of this run, because the one in the old file's page is not copied.
     let head = found.marked(marker);
-    let made = remade(folder, disk, &store, &head);
-    store.abandon(&FileError::Broken("replaced by a new file".into()));
+    let made = copy_to_new_file(folder, disk, &store, &head);
+    store.abandon(&MarksFileError::Broken("replaced by a new file".into()));
     made.map(|made| (made, head))
 }
 
-fn remade(folder: &Folder, disk: &mut Disk, store: &Store, head: &Head) -> Result<Store, FileError> {
-    let failed = |e: std::io::Error| FileError::from_write("put a new file in its place", &e);
+fn copy_to_new_file(
+    folder: &LockedFolder,
+    disk: &mut MarksFile,
+    store: &MarksDatabase,
+    head: &HeadRecord,
+) -> Result<MarksDatabase, MarksFileError> {
+    let failed = |e: std::io::Error| MarksFileError::from_write("put a new file in its place", &e);
     folder.discard_unfinished().map_err(failed)?;
     let made = store.copy_to(&folder.unfinished(), head)?;
     // Checked again, because the copy took some time: a store must never appear at a path where the old one
     // is gone.
-    folder.stands(disk)?;
+    folder.check_in_place(disk)?;
     folder.replace().map_err(failed)?;
     // From here on the new file must be at the path, also if the folder's fsync fails.
     *disk = made.disk();
@@ -471,9 +498,14 @@ fn remade(folder: &Folder, disk: &mut Disk, store: &Store, head: &Head) -> Resul
 }
 
 /// Brings our page and the folder in line with a commit that is durable. `begun` is [`JournalState::has_begun`].
-pub(super) fn declare(folder: &mut Folder, disk: &Disk, head: &Head, begun: bool) -> Result<(), FileError> {
+pub(super) fn declare(
+    folder: &mut LockedFolder,
+    disk: &MarksFile,
+    head: &HeadRecord,
+    begun: bool,
+) -> Result<(), MarksFileError> {
     let counts = begun && head.journal.is_some() && !head.clean;
-    folder.vouch(counts);
+    folder.set_journal_flag(counts);
     match counts {
         true => disk.declare(head.settle_ms),
         false => disk.undeclare(),
@@ -483,11 +515,11 @@ pub(super) fn declare(folder: &mut Folder, disk: &Disk, head: &Head, begun: bool
 /// The most changes in one transaction.
 const BATCH_MAX: usize = 4096;
 /// The longest time that a commit waits for the other changes of a pipeline, if their thread doesn't get to run.
-const GATHERING_MAX: Duration = Duration::from_millis(100);
+const SUBMIT_WAIT_MAX: Duration = Duration::from_millis(100);
 /// If no job comes for so long after a commit, its witness is synced, so that the next raise doesn't have to
 /// wait for that.
-const QUIET: Duration = Duration::from_millis(20);
-/// The time between two tries of the thread's own commit: see [`Writer::needs_commit`].
+const WITNESS_SYNC_DELAY: Duration = Duration::from_millis(20);
+/// The time between two tries of the thread's own commit: see [`FileWriter::needs_commit`].
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);

@@ -7,12 +7,12 @@ use serde::Serialize;
 
 use super::report::SimilarNames;
 use super::shape::IdForm;
-use super::{Enforcing, KINDS_MAX, KindOfRequest, ListenerTraffic, TrafficReport};
+use super::{EnforcedOutcome, KINDS_MAX, KindOfRequest, ListenerTraffic, TrafficReport};
 use crate::base::Reason;
 
 /// A report with its conclusions. The texts are for people.
 #[derive(Debug, Serialize)]
-pub(crate) struct Assessment {
+pub(crate) struct TrafficAssessment {
     /// There is no obstacle.
     pub(crate) ready: bool,
     pub(crate) obstacles: Vec<String>,
@@ -23,8 +23,8 @@ pub(crate) struct Assessment {
     pub(crate) report: TrafficReport,
 }
 
-impl Assessment {
-    pub(crate) fn of(report: TrafficReport) -> Assessment {
+impl TrafficAssessment {
+    pub(crate) fn of(report: TrafficReport) -> TrafficAssessment {
         let mut obstacles = of_each_listener(&report, obstacles);
         if !report
             .listeners
@@ -33,7 +33,7 @@ impl Assessment {
         {
             obstacles.push(NOTHING_OBSERVES.into());
         }
-        Assessment {
+        TrafficAssessment {
             ready: obstacles.is_empty(),
             obstacles,
             warnings: of_each_listener(&report, warnings),
@@ -57,7 +57,7 @@ fn of_each_listener(report: &TrafficReport, texts: fn(&ListenerTraffic) -> Vec<S
 
 fn obstacles(listener: &ListenerTraffic) -> Vec<String> {
     let mut by_reason = BTreeMap::<&str, u64>::new();
-    for kind in listener.kinds.iter().filter(|kind| kind.is_obstacle()) {
+    for kind in listener.kinds.iter().filter(|kind| kind.blocks_enforcing()) {
         let count = by_reason
             .entry(kind.reason.as_deref().unwrap_or_default())
             .or_default();
@@ -67,11 +67,11 @@ fn obstacles(listener: &ListenerTraffic) -> Vec<String> {
         format!(
             "enforcing refuses {} ({reason}); {}",
             requests(count),
-            cure(reason)
+            hint(reason)
         )
     };
     let mut obstacles: Vec<String> = by_reason.into_iter().map(refused).collect();
-    let is_admitted_write = |kind: &KindOfRequest| kind.write && kind.enforcing == Enforcing::Admit;
+    let is_admitted_write = |kind: &KindOfRequest| kind.write && kind.enforcing == EnforcedOutcome::Admit;
     if listener.observes && !listener.kinds.iter().any(is_admitted_write) {
         obstacles.push("no write with a valid token has come yet".into());
     }
@@ -90,8 +90,8 @@ fn obstacles(listener: &ListenerTraffic) -> Vec<String> {
     obstacles
 }
 
-fn cure(reason: &str) -> &'static str {
-    let cures = [
+fn hint(reason: &str) -> &'static str {
+    let hints = [
         (
             Reason::UnmatchedWrite,
             "write rules for them, or get a draft from `fencegate traffic --suggest`",
@@ -101,9 +101,9 @@ fn cure(reason: &str) -> &'static str {
             "give their clients tokens, then begin a new report with `fencegate traffic --reset`",
         ),
     ];
-    let known = cures.into_iter().find(|(known, _)| known.as_str() == reason);
-    known.map_or("the gate's log and the page of refusals say why", |(_, cure)| {
-        cure
+    let known = hints.into_iter().find(|(known, _)| known.as_str() == reason);
+    known.map_or("the gate's log and the page of refusals say why", |(_, hint)| {
+        hint
     })
 }
 
@@ -126,7 +126,8 @@ fn warnings(listener: &ListenerTraffic) -> Vec<String> {
             "enforcing refuses {requests} (stale-token); check that each one is late, and has no token of another lock"
         ));
     }
-    if let Some(requests) = count(|kind| kind.is_unmatched_write() && kind.enforcing == Enforcing::Pass) {
+    if let Some(requests) = count(|kind| kind.is_unmatched_write() && kind.enforcing == EnforcedOutcome::Pass)
+    {
         warnings.push(format!(
             "no rule matches {requests} that may write, and unmatched.writes lets them pass without a fence"
         ));

@@ -18,27 +18,27 @@ use foldhash::quality::RandomState;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::assessment::Assessment;
+pub(crate) use self::assessment::TrafficAssessment;
 use self::report::SimilarNames;
-pub(crate) use self::report::{Enforcing, KindOfRequest, ListenerTraffic, TrafficReport};
-pub(crate) use self::shape::Shaped;
-use super::fair::{FairMap, Share};
+pub(crate) use self::report::{EnforcedOutcome, KindOfRequest, ListenerTraffic, TrafficReport};
+pub(crate) use self::shape::ShapedText;
+use super::fair::{FairMap, ShareId};
 use crate::base::Reason;
 use crate::base::per_thread::PerThread;
 use crate::base::time::rfc3339;
-use crate::decide::rules::Mode;
-use crate::decide::rules::verdict::Claims;
-use crate::observe::events::{Refusal, Text};
+use crate::decide::rules::RuleMode;
+use crate::decide::rules::verdict::RequestClaims;
+use crate::observe::events::{BoundedText, RefusalDetails};
 
 /// The traffic of one listener under one configuration.
 #[derive(Debug)]
-pub(crate) struct Traffic {
+pub(crate) struct TrafficRecorder {
     only_observes: bool,
     /// The names of the listener's rules.
     rules: Box<[Arc<str>]>,
     since: Mutex<Instant>,
     hasher: RandomState,
-    tables: PerThread<Mutex<Table>>,
+    tables: PerThread<Mutex<TrafficTable>>,
     /// Rounded up; 0 until a write is timed.
     slowest_write_ms: AtomicU64,
 }
@@ -46,7 +46,7 @@ pub(crate) struct Traffic {
 /// What a request asks for, without its ids: see [`shape`]. A rule's pattern can stand in place of a shape.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[serde(untagged)]
-pub(crate) enum Subject<T> {
+pub(crate) enum RequestSubject<T> {
     Path {
         method: T,
         path: T,
@@ -70,41 +70,41 @@ pub(crate) enum Subject<T> {
 
 /// All that requests of one kind have in common.
 #[derive(Clone, Copy, Hash, Debug)]
-struct Kind<T> {
-    subject: Subject<T>,
+struct TrafficKey<T> {
+    subject: RequestSubject<T>,
     rule: Option<usize>,
     write: bool,
     has_token: bool,
-    outcome: Outcome,
+    outcome: TrafficOutcome,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-enum Outcome {
+enum TrafficOutcome {
     Forwarded,
     WouldBeRefused(Reason),
     Refused(Reason),
 }
 
 #[derive(Debug)]
-struct Table {
-    kinds: FairMap<Counted>,
+struct TrafficTable {
+    kinds: FairMap<TrafficCount>,
     names: FairMap<SimilarNames>,
     /// The number of requests whose kinds were evicted from `kinds`.
     left_out: u64,
 }
 
 #[derive(Clone, Debug)]
-struct Counted {
-    kind: Kind<String>,
+struct TrafficCount {
+    kind: TrafficKey<String>,
     count: u64,
     last_client: IpAddr,
     last_at: SystemTime,
 }
 
-impl Traffic {
-    pub(crate) fn new(mode: Mode, rules: Box<[Arc<str>]>) -> Traffic {
-        Traffic {
-            only_observes: mode == Mode::Observe,
+impl TrafficRecorder {
+    pub(crate) fn new(mode: RuleMode, rules: Box<[Arc<str>]>) -> TrafficRecorder {
+        TrafficRecorder {
+            only_observes: mode == RuleMode::Observe,
             rules,
             since: Mutex::new(Instant::now()),
             hasher: RandomState::default(),
@@ -115,25 +115,25 @@ impl Traffic {
 
     /// Whether a request with these claims is counted if it goes through.
     #[inline]
-    pub(crate) fn counts(&self, claims: &Claims) -> bool {
+    pub(crate) fn counts(&self, claims: &RequestClaims) -> bool {
         !claims.is_only_enforced() && (self.only_observes || !claims.is_exempt())
     }
 
     /// Counts a request that goes through, and that no rule would refuse.
     pub(crate) fn count_forwarded(
         &self,
-        subject: Subject<Shaped<'_>>,
-        claims: &Claims,
+        subject: RequestSubject<ShapedText<'_>>,
+        claims: &RequestClaims,
         write: bool,
         client: IpAddr,
     ) {
         let rule = claims.rule().filter(|_| !claims.writes_unmatched());
-        let kind = Kind {
+        let kind = TrafficKey {
             subject,
             rule,
             write,
             has_token: rule.is_some() && claims.all().any(|claim| claim.token.is_some()),
-            outcome: Outcome::Forwarded,
+            outcome: TrafficOutcome::Forwarded,
         };
         self.count(kind, client);
     }
@@ -141,36 +141,36 @@ impl Traffic {
     /// Counts a request that is refused, or would be, by the rule with this index.
     pub(crate) fn count_refusal(
         &self,
-        subject: Subject<Shaped<'_>>,
+        subject: RequestSubject<ShapedText<'_>>,
         rule: Option<usize>,
         write: bool,
-        refusal: &Refusal<'_>,
+        refusal: &RefusalDetails<'_>,
     ) {
-        let kind = Kind {
+        let kind = TrafficKey {
             subject,
             rule,
             write,
             has_token: refusal.token.is_some(),
             outcome: match refusal.observed {
-                true => Outcome::WouldBeRefused(refusal.reason),
-                false => Outcome::Refused(refusal.reason),
+                true => TrafficOutcome::WouldBeRefused(refusal.reason),
+                false => TrafficOutcome::Refused(refusal.reason),
             },
         };
         self.count(kind, refusal.client);
     }
 
-    fn count(&self, kind: Kind<Shaped<'_>>, client: IpAddr) {
+    fn count(&self, kind: TrafficKey<ShapedText<'_>>, client: IpAddr) {
         let key = self.hasher.hash_one(kind);
         let now = SystemTime::now();
         let table = &mut *self.tables.mine().lock();
         let counted = match table.kinds.get_unless_full(key) {
             Some(counted) => counted,
             None => {
-                let share = Share(
+                let share = ShareId(
                     self.hasher
                         .hash_one((client, kind.rule, kind.write, kind.outcome)),
                 );
-                let new = || Counted::new(kind, client);
+                let new = || TrafficCount::new(kind, client);
                 table
                     .kinds
                     .touch_and(key, share, new, |lost| table.left_out += lost.count)
@@ -182,14 +182,14 @@ impl Traffic {
     }
 
     /// Keeps some names of the resources that rules observe in a request.
-    pub(crate) fn note_resources(&self, claims: &Claims) {
-        for claim in claims.all().filter(|claim| claim.mode == Mode::Observe) {
+    pub(crate) fn record_resources(&self, claims: &RequestClaims) {
+        for claim in claims.all().filter(|claim| claim.mode == RuleMode::Observe) {
             let ids = shape::forms_in(claim.resource);
             let key = self.hasher.hash_one((claim.rule, claim.fence, &ids));
             let names = &mut self.tables.mine().lock().names;
             let similar = match names.get_unless_full(key) {
                 Some(similar) => similar,
-                None => names.touch(key, Share(claim.rule as u64), || {
+                None => names.touch(key, ShareId(claim.rule as u64), || {
                     SimilarNames::new(&self.rules[claim.rule], claim.fence, &ids)
                 }),
             };
@@ -199,7 +199,7 @@ impl Traffic {
 
     /// Notes the time that the store took for a write.
     #[inline(never)]
-    pub(crate) fn note_write_time(&self, took: Duration) {
+    pub(crate) fn record_write_time(&self, took: Duration) {
         let seconds_ms = took.as_secs().saturating_mul(1000);
         let ms = seconds_ms.saturating_add(took.subsec_nanos().div_ceil(1_000_000).into());
         if ms > self.slowest_write_ms.load(Ordering::Relaxed) {
@@ -210,7 +210,7 @@ impl Traffic {
     /// Forgets all that was counted.
     pub(crate) fn reset(&self) {
         for table in self.tables.iter() {
-            *table.lock() = Table::default();
+            *table.lock() = TrafficTable::default();
         }
         self.slowest_write_ms.store(0, Ordering::Relaxed);
         *self.since.lock() = Instant::now();
@@ -223,7 +223,7 @@ impl Traffic {
         report.slowest_write_ms = Some(self.slowest_write_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0);
         for table in self.tables.iter() {
             let table = table.lock();
-            let kinds: Vec<Counted> = table.kinds.values().cloned().collect();
+            let kinds: Vec<TrafficCount> = table.kinds.values().cloned().collect();
             report.resources.extend(table.names.values().cloned());
             report.left_out += table.left_out;
             drop(table);
@@ -234,13 +234,15 @@ impl Traffic {
         report.merge_equal_entries();
     }
 
-    fn show(&self, counted: Counted) -> KindOfRequest {
+    fn show(&self, counted: TrafficCount) -> KindOfRequest {
         let kind = counted.kind;
         let since_1970 = counted.last_at.duration_since(UNIX_EPOCH).unwrap_or_default();
         let (enforcing, reason) = match kind.outcome {
-            Outcome::Forwarded if kind.has_token => (Enforcing::Admit, None),
-            Outcome::Forwarded => (Enforcing::Pass, None),
-            Outcome::WouldBeRefused(reason) | Outcome::Refused(reason) => (Enforcing::Refuse, Some(reason)),
+            TrafficOutcome::Forwarded if kind.has_token => (EnforcedOutcome::Admit, None),
+            TrafficOutcome::Forwarded => (EnforcedOutcome::Pass, None),
+            TrafficOutcome::WouldBeRefused(reason) | TrafficOutcome::Refused(reason) => {
+                (EnforcedOutcome::Refuse, Some(reason))
+            }
         };
         KindOfRequest {
             request: kind.subject,
@@ -249,7 +251,7 @@ impl Traffic {
             token: kind.has_token,
             enforcing,
             reason: reason.map(|reason| reason.as_str().to_owned()),
-            forwarded: !matches!(kind.outcome, Outcome::Refused(_)),
+            forwarded: !matches!(kind.outcome, TrafficOutcome::Refused(_)),
             count: counted.count,
             last_client: counted.last_client,
             last_at: rfc3339(u64::try_from(since_1970.as_millis()).unwrap_or_default()),
@@ -257,9 +259,9 @@ impl Traffic {
     }
 }
 
-impl Default for Table {
+impl Default for TrafficTable {
     fn default() -> Self {
-        Table {
+        TrafficTable {
             kinds: FairMap::new(KINDS_MAX),
             names: FairMap::new(FORMS_MAX),
             left_out: 0,
@@ -267,10 +269,10 @@ impl Default for Table {
     }
 }
 
-impl Counted {
-    fn new(kind: Kind<Shaped<'_>>, client: IpAddr) -> Counted {
-        Counted {
-            kind: Kind {
+impl TrafficCount {
+    fn new(kind: TrafficKey<ShapedText<'_>>, client: IpAddr) -> TrafficCount {
+        TrafficCount {
+            kind: TrafficKey {
                 subject: kind.subject.kept(),
                 rule: kind.rule,
                 write: kind.write,
@@ -284,43 +286,43 @@ impl Counted {
     }
 }
 
-impl Subject<Shaped<'_>> {
+impl RequestSubject<ShapedText<'_>> {
     /// A copy of bounded size. Commands are in capitals, as people write them.
-    fn kept(&self) -> Subject<String> {
-        let kept = |part: &Shaped<'_>| String::from(&*Text::of(part));
+    fn kept(&self) -> RequestSubject<String> {
+        let kept = |part: &ShapedText<'_>| String::from(&*BoundedText::of(part));
         match self {
-            Subject::Path { method, path } => Subject::Path {
+            RequestSubject::Path { method, path } => RequestSubject::Path {
                 method: kept(method),
                 path: kept(path),
             },
-            Subject::Key { command, key } => Subject::Key {
+            RequestSubject::Key { command, key } => RequestSubject::Key {
                 command: kept(command).to_ascii_uppercase(),
                 key: kept(key),
             },
-            Subject::Command {
+            RequestSubject::Command {
                 command,
                 undeclared_keys,
-            } => Subject::Command {
+            } => RequestSubject::Command {
                 command: kept(command).to_ascii_uppercase(),
                 undeclared_keys: *undeclared_keys,
             },
-            Subject::Login { database, user } => Subject::Login {
+            RequestSubject::Login { database, user } => RequestSubject::Login {
                 database: kept(database),
                 user: kept(user),
             },
-            Subject::Other => Subject::Other,
+            RequestSubject::Other => RequestSubject::Other,
         }
     }
 }
 
-impl fmt::Display for Subject<String> {
+impl fmt::Display for RequestSubject<String> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Subject::Path { method, path } => write!(f, "{method} {path}"),
-            Subject::Key { command, key } => write!(f, "{command} {key}"),
-            Subject::Command { command, .. } => f.write_str(command),
-            Subject::Login { database, user } => write!(f, "database={database} user={user}"),
-            Subject::Other => f.write_str("-"),
+            RequestSubject::Path { method, path } => write!(f, "{method} {path}"),
+            RequestSubject::Key { command, key } => write!(f, "{command} {key}"),
+            RequestSubject::Command { command, .. } => f.write_str(command),
+            RequestSubject::Login { database, user } => write!(f, "database={database} user={user}"),
+            RequestSubject::Other => f.write_str("-"),
         }
     }
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::shape::IdForm;
-use super::{KINDS_MAX, Subject};
+use super::{KINDS_MAX, RequestSubject};
 use crate::base::Reason;
-use crate::observe::events::{TEXT_BYTES_MAX, Text};
+use crate::observe::events::{BoundedText, TEXT_BYTES_MAX};
 
 /// What some gates have seen.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -45,12 +45,12 @@ pub struct ListenerTraffic {
 /// Requests that differ only in their ids, and that have the same outcome.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct KindOfRequest {
-    pub(crate) request: Subject<String>,
+    pub(crate) request: RequestSubject<String>,
     pub(crate) rule: Option<String>,
     pub(crate) write: bool,
     /// A rule has read a token in these requests.
     pub(crate) token: bool,
-    pub(crate) enforcing: Enforcing,
+    pub(crate) enforcing: EnforcedOutcome,
     /// The word for the reason of a refusal.
     pub(crate) reason: Option<String>,
     pub(crate) forwarded: bool,
@@ -62,7 +62,7 @@ pub(crate) struct KindOfRequest {
 /// What enforcing does with a request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Enforcing {
+pub(crate) enum EnforcedOutcome {
     Refuse,
     /// It goes through without a comparison.
     Pass,
@@ -136,7 +136,7 @@ impl ListenerTraffic {
         self.kinds.dedup_by(|later, first| first.absorb(later));
         self.kinds.sort_by_key(|kind| {
             (
-                !kind.is_obstacle(),
+                !kind.blocks_enforcing(),
                 !kind.write,
                 kind.enforcing,
                 Reverse(kind.count),
@@ -152,8 +152,8 @@ impl ListenerTraffic {
 
 impl KindOfRequest {
     /// Whether enforcing refuses it for anything but a stale token.
-    pub(crate) fn is_obstacle(&self) -> bool {
-        self.enforcing == Enforcing::Refuse && !self.is_refused_for(Reason::StaleToken)
+    pub(crate) fn blocks_enforcing(&self) -> bool {
+        self.enforcing == EnforcedOutcome::Refuse && !self.is_refused_for(Reason::StaleToken)
     }
 
     pub(super) fn is_refused_for(&self, reason: Reason) -> bool {
@@ -207,7 +207,7 @@ impl SimilarNames {
         if self.has_more {
             return;
         }
-        let cut = (name.len() > TEXT_BYTES_MAX).then(|| Text::of(name));
+        let cut = (name.len() > TEXT_BYTES_MAX).then(|| BoundedText::of(name));
         let name = cut.as_deref().unwrap_or(name);
         if self.names.contains(name) {
             return;

@@ -28,7 +28,7 @@ pub(crate) type IdForms = SmallVec<[IdForm; FORMS_MAX]>;
 
 /// A part of a request. It is hashed and shown as its shape, so a request of a known kind needs no text of its own.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Shaped<'a> {
+pub(crate) enum ShapedText<'a> {
     /// It has no ids, or is a rule's pattern.
     Fixed(&'a str),
     /// `…` at its end says that the path was cut.
@@ -41,7 +41,7 @@ pub(crate) enum Shaped<'a> {
 
 /// The next bytes of a shape.
 #[derive(Clone, Copy)]
-enum Output<'a> {
+enum ShapeChunk<'a> {
     /// What the client has sent. It is UTF-8.
     Sent(&'a [u8]),
     Own(&'a str),
@@ -49,82 +49,84 @@ enum Output<'a> {
     Id(IdForm),
 }
 
-impl<'a> Shaped<'a> {
+impl<'a> ShapedText<'a> {
     #[inline]
-    fn write(self, mut put: impl FnMut(Output<'a>)) {
+    fn write(self, mut put: impl FnMut(ShapeChunk<'a>)) {
         let (text, separator, has_rest) = match self {
-            Shaped::Fixed(text) => return put(Output::Own(text)),
-            Shaped::Path(path) => match path.strip_suffix('…').and_then(|cut| cut.rsplit_once('/')) {
+            ShapedText::Fixed(text) => return put(ShapeChunk::Own(text)),
+            ShapedText::Path(path) => match path.strip_suffix('…').and_then(|cut| cut.rsplit_once('/')) {
                 Some((start, _)) => (start.as_bytes(), b'/', true),
                 None => (path.as_bytes(), b'/', false),
             },
-            Shaped::Folder(name) => {
-                put(Output::Separator(b'/'));
-                put(Output::Sent(
+            ShapedText::Folder(name) => {
+                put(ShapeChunk::Separator(b'/'));
+                put(ShapeChunk::Sent(
                     &name.as_bytes()[..name.floor_char_boundary(SEGMENT_BYTES_MAX)],
                 ));
                 (&[][..], b'/', true)
             }
-            Shaped::Key(key) => (key, b':', false),
+            ShapedText::Key(key) => (key, b':', false),
         };
         if !write_segments(text, separator, &mut put) || has_rest {
-            put(Output::Separator(separator));
-            put(Output::Own(REST));
+            put(ShapeChunk::Separator(separator));
+            put(ShapeChunk::Own(REST));
         }
     }
 }
 
 /// Returns whether all segments had room.
 #[inline]
-fn write_segments<'a>(text: &'a [u8], separator: u8, put: &mut impl FnMut(Output<'a>)) -> bool {
+fn write_segments<'a>(text: &'a [u8], separator: u8, put: &mut impl FnMut(ShapeChunk<'a>)) -> bool {
     let mut len = 0;
     for segment in text.split(|byte| *byte == separator) {
         if len > SHAPE_BYTES_MAX {
             return false;
         } else if len > 0 {
-            put(Output::Separator(separator));
+            put(ShapeChunk::Separator(separator));
         }
         let Some((place, form)) = find_id(segment) else {
-            put(Output::Sent(segment));
+            put(ShapeChunk::Sent(segment));
             len += 1 + segment.len();
             continue;
         };
-        put(Output::Sent(&segment[..place.start]));
-        put(Output::Id(match form {
+        put(ShapeChunk::Sent(&segment[..place.start]));
+        put(ShapeChunk::Id(match form {
             IdForm::Int | IdForm::PaddedInt if separator == b'/' => IdForm::Int,
             IdForm::Uuid | IdForm::CapitalUuid if separator == b'/' => IdForm::Uuid,
             _ => IdForm::Other,
         }));
-        put(Output::Sent(&segment[place.end..]));
+        put(ShapeChunk::Sent(&segment[place.end..]));
         len += ID_BYTES + segment.len() - place.len();
     }
     true
 }
 
-impl Hash for Shaped<'_> {
+impl Hash for ShapedText<'_> {
     #[inline]
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.write(|output| match output {
-            Output::Sent([]) => {}
-            Output::Sent(bytes) => hasher.write(bytes),
-            Output::Own(text) => hasher.write(text.as_bytes()),
-            Output::Separator(byte) => hasher.write_u8(byte),
-            Output::Id(form) => hasher.write_u8(1 + form as u8),
+            ShapeChunk::Sent([]) => {}
+            ShapeChunk::Sent(bytes) => hasher.write(bytes),
+            ShapeChunk::Own(text) => hasher.write(text.as_bytes()),
+            ShapeChunk::Separator(byte) => hasher.write_u8(byte),
+            ShapeChunk::Id(form) => hasher.write_u8(1 + form as u8),
         });
     }
 }
 
-impl fmt::Display for Shaped<'_> {
+impl fmt::Display for ShapedText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut shape = String::new();
         let mut ids = 0;
         self.write(|output| match output {
-            Output::Sent(bytes) => shape += &Piece::Text(String::from_utf8_lossy(bytes).into()).to_string(),
-            Output::Own(text) => shape += text,
-            Output::Separator(byte) => shape.push(byte.into()),
-            Output::Id(form) => {
+            ShapeChunk::Sent(bytes) => {
+                shape += &ShapePiece::Text(String::from_utf8_lossy(bytes).into()).to_string()
+            }
+            ShapeChunk::Own(text) => shape += text,
+            ShapeChunk::Separator(byte) => shape.push(byte.into()),
+            ShapeChunk::Id(form) => {
                 ids += 1;
-                shape += &Piece::Id(name_of_id(ids, form)).to_string();
+                shape += &ShapePiece::Id(name_of_id(ids, form)).to_string();
             }
         });
         f.write_str(&shape)
@@ -146,7 +148,7 @@ fn name_of_id(number: usize, form: IdForm) -> String {
 
 /// A part of a shape.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Piece {
+pub(crate) enum ShapePiece {
     /// What the client has sent.
     Text(String),
     /// The name of an id, with its type if it has one.
@@ -156,18 +158,18 @@ pub(crate) enum Piece {
 }
 
 /// As a shape has it.
-impl fmt::Display for Piece {
+impl fmt::Display for ShapePiece {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Piece::Text(text) => f.write_str(&text.replace('{', "{{").replace('}', "}}")),
-            Piece::Id(id) => write!(f, "{{{id}}}"),
-            Piece::Rest => f.write_str(REST),
+            ShapePiece::Text(text) => f.write_str(&text.replace('{', "{{").replace('}', "}}")),
+            ShapePiece::Id(id) => write!(f, "{{{id}}}"),
+            ShapePiece::Rest => f.write_str(REST),
         }
     }
 }
 
 /// Takes a shape apart.
-pub(crate) fn pieces(shape: &str) -> Vec<Piece> {
+pub(crate) fn pieces(shape: &str) -> Vec<ShapePiece> {
     let mut pieces = Vec::new();
     let mut characters = shape.chars().peekable();
     while let Some(character) = characters.next() {
@@ -176,13 +178,13 @@ pub(crate) fn pieces(shape: &str) -> Vec<Piece> {
             _ if character == '{' && !is_doubled => {
                 let name: String = characters.by_ref().take_while(|inside| *inside != '}').collect();
                 pieces.push(if name.starts_with('*') {
-                    Piece::Rest
+                    ShapePiece::Rest
                 } else {
-                    Piece::Id(name)
+                    ShapePiece::Id(name)
                 });
             }
-            Some(Piece::Text(text)) => text.push(character),
-            Some(_) | None => pieces.push(Piece::Text(character.into())),
+            Some(ShapePiece::Text(text)) => text.push(character),
+            Some(_) | None => pieces.push(ShapePiece::Text(character.into())),
         }
     }
     pieces
@@ -299,14 +301,14 @@ const FORMS_MAX: usize = 4;
 mod tests {
     use std::hash::{BuildHasher, RandomState};
 
-    use super::{IdForm, Shaped, forms_in};
+    use super::{IdForm, ShapedText, forms_in};
 
     fn of_path(path: &str) -> String {
-        Shaped::Path(path).to_string()
+        ShapedText::Path(path).to_string()
     }
 
     fn of_key(key: &[u8]) -> String {
-        Shaped::Key(key).to_string()
+        ShapedText::Key(key).to_string()
     }
 
     #[test]
@@ -325,7 +327,7 @@ mod tests {
             "/a/b…",
         ];
         let hasher = RandomState::new();
-        let hash = |path| hasher.hash_one(Shaped::Path(path));
+        let hash = |path| hasher.hash_one(ShapedText::Path(path));
         for one in paths {
             for other in paths {
                 assert_eq!(

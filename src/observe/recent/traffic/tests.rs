@@ -3,29 +3,31 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use super::{Assessment, KINDS_MAX, ListenerTraffic, Shaped, Subject, Traffic, TrafficReport};
+use super::{
+    KINDS_MAX, ListenerTraffic, RequestSubject, ShapedText, TrafficAssessment, TrafficRecorder, TrafficReport,
+};
 use crate::base::Reason;
-use crate::decide::rules::Mode;
-use crate::observe::events::Refusal;
+use crate::decide::rules::RuleMode;
+use crate::observe::events::RefusalDetails;
 
-fn traffic() -> Traffic {
-    Traffic::new(Mode::Observe, ["order".into()].into())
+fn traffic() -> TrafficRecorder {
+    TrafficRecorder::new(RuleMode::Observe, ["order".into()].into())
 }
 
-fn would_refuse(traffic: &Traffic, path: &str, reason: Reason, client: u32) {
-    let refusal = Refusal {
+fn would_refuse(traffic: &TrafficRecorder, path: &str, reason: Reason, client: u32) {
+    let refusal = RefusalDetails {
         observed: true,
         token: (reason == Reason::StaleToken).then_some("1"),
-        ..Refusal::new(reason, IpAddr::V4(Ipv4Addr::from_bits(client)))
+        ..RefusalDetails::new(reason, IpAddr::V4(Ipv4Addr::from_bits(client)))
     };
-    let subject = Subject::Path {
-        method: Shaped::Fixed("PUT"),
-        path: Shaped::Path(path),
+    let subject = RequestSubject::Path {
+        method: ShapedText::Fixed("PUT"),
+        path: ShapedText::Path(path),
     };
     traffic.count_refusal(subject, None, true, &refusal);
 }
 
-fn report(gate: &str, traffic: &Traffic) -> TrafficReport {
+fn report(gate: &str, traffic: &TrafficRecorder) -> TrafficReport {
     let mut listener = ListenerTraffic::new("shop", "http", false, Duration::from_secs(1));
     traffic.fill(&mut listener);
     TrafficReport {
@@ -52,7 +54,7 @@ fn a_flood_of_paths_is_counted_and_spares_the_kinds_of_other_clients() {
         .map(|table| table.lock().kinds.values().count())
         .sum();
     assert_eq!(kept, KINDS_MAX);
-    let assessment = Assessment::of(report("a", &traffic));
+    let assessment = TrafficAssessment::of(report("a", &traffic));
     let listener = &assessment.report.listeners[0];
     let counted: u64 = listener.kinds.iter().map(|kind| kind.count).sum();
     assert_eq!(counted + listener.left_out, 20_001);
@@ -76,22 +78,25 @@ fn threads_and_gates_add_up_and_no_gate_counts_twice() {
     });
     let mut joined = TrafficReport::default();
     for gate in ["a", "b", "a"] {
-        let sent = serde_json::to_string(&Assessment::of(report(gate, &traffic))).unwrap();
+        let sent = serde_json::to_string(&TrafficAssessment::of(report(gate, &traffic))).unwrap();
         joined.join(serde_json::from_str(&sent).unwrap());
     }
     let counts: Vec<u64> = joined.listeners[0].kinds.iter().map(|kind| kind.count).collect();
     assert_eq!(counts, [8]);
-    assert!(Assessment::of(joined).ready);
+    assert!(TrafficAssessment::of(joined).ready);
 }
 
 #[test]
 fn only_stale_tokens_are_no_obstacle() {
     let traffic = traffic();
-    assert!(!Assessment::of(report("a", &traffic)).ready, "no token has come");
+    assert!(
+        !TrafficAssessment::of(report("a", &traffic)).ready,
+        "no token has come"
+    );
     would_refuse(&traffic, "/orders/7", Reason::StaleToken, 1);
-    assert!(Assessment::of(report("a", &traffic)).ready);
+    assert!(TrafficAssessment::of(report("a", &traffic)).ready);
     would_refuse(&traffic, "/orders/7", Reason::MissingToken, 1);
-    assert!(!Assessment::of(report("a", &traffic)).ready);
+    assert!(!TrafficAssessment::of(report("a", &traffic)).ready);
     traffic.reset();
     assert!(report("a", &traffic).listeners[0].kinds.is_empty());
 }

@@ -2,23 +2,23 @@
 
 use std::sync::Arc;
 
-use super::{Client, Plan, Workspace};
+use super::{RequestHandler, RequestPlan, RequestWorkspace};
 use crate::decide::rules::verdict::Verdict;
-use crate::gate::admission::open::enter_open;
-use crate::gate::admission::{self, Entrance};
+use crate::gate::admission::fast_path::enter_fast_path;
+use crate::gate::admission::{self, AdmissionContext};
 use crate::gate::report::fencing;
 use crate::marks::keeper::{Flight, Keeper};
-use crate::observe::events::Actor;
-use crate::protocols::http::answer::Answer;
+use crate::observe::events::RaiseSource;
+use crate::protocols::http::gate_response::HttpRefusal;
 use crate::protocols::http::side::ClientSide;
 
-impl<'a, S: ClientSide> Client<'a, S> {
+impl<'a, S: ClientSide> RequestHandler<'a, S> {
     /// Compares the tokens, and waits if older writes are in flight.
     pub(super) async fn admit<'k>(
         &mut self,
         keeper: &'k Arc<Keeper>,
-        plan: &mut Plan<'a>,
-    ) -> Result<Flight<'k>, Answer> {
+        plan: &mut RequestPlan<'a>,
+    ) -> Result<Flight<'k>, HttpRefusal> {
         let claims = &self.space.scratch.claims;
         if plan.facts.fencing.is_some() && (plan.facts.write || claims.is_exempt()) {
             plan.facts.fencing = Some(fencing(claims));
@@ -27,7 +27,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
             self.observe(keeper, plan);
         }
         let decisions = self.gate.decisions(plan.rule.map(|rule| rule.index));
-        let flight = match enter_open(keeper, &self.space.scratch.claims, plan.facts.write, decisions) {
+        let flight = match enter_fast_path(keeper, &self.space.scratch.claims, plan.facts.write, decisions) {
             Some(flight) => flight,
             None if self.space.scratch.claims.verdict() == Verdict::Observe => Flight::unfenced(),
             None => Box::pin(self.admit_waiting(keeper, plan)).await?,
@@ -45,29 +45,39 @@ impl<'a, S: ClientSide> Client<'a, S> {
     async fn admit_waiting<'k>(
         &mut self,
         keeper: &'k Arc<Keeper>,
-        plan: &mut Plan<'a>,
-    ) -> Result<Flight<'k>, Answer> {
+        plan: &mut RequestPlan<'a>,
+    ) -> Result<Flight<'k>, HttpRefusal> {
         let gate = self.gate;
-        let Workspace {
-            alarm, scratch, line, ..
+        let RequestWorkspace {
+            alarm,
+            scratch,
+            log_info: line,
+            ..
         } = &mut *self.space;
-        let entrance = Entrance {
+        let entrance = AdmissionContext {
             decisions: gate.decisions(plan.rule.map(|rule| rule.index)),
             wait_limit: &gate.wait_limit,
             write: plan.facts.write,
-            by: Actor::Client(self.peer.address),
+            by: RaiseSource::Client(self.peer.address),
             stated: &line.stated,
         };
-        let entered = admission::enter(keeper, &scratch.claims, entrance, alarm, self.side.left()).await?;
+        let entered = admission::enter(
+            keeper,
+            &scratch.claims,
+            entrance,
+            alarm,
+            self.side.wait_until_gone(),
+        )
+        .await?;
         plan.raised = entered.raised;
         Ok(entered.flight)
     }
 
     /// Counts a request that is observed or unmatched, and reports what enforcing would refuse.
     #[inline(never)]
-    fn observe(&mut self, keeper: &Keeper, plan: &Plan<'a>) {
+    fn observe(&mut self, keeper: &Keeper, plan: &RequestPlan<'a>) {
         let claims = &self.space.scratch.claims;
-        self.gate.traffic.note_resources(claims);
+        self.gate.traffic.record_resources(claims);
         let mut would_be_refused = false;
         for observer in claims.observers() {
             let decisions = self.gate.decisions(observer.rule);

@@ -9,57 +9,57 @@ use std::task::Poll;
 use std::time::Instant;
 
 use super::refusal::RefusedRequest;
-use super::{Client, Plan};
-use crate::base::{Buf, Reason};
-use crate::protocols::http::Gate;
-use crate::protocols::http::answer::Answer;
-use crate::protocols::http::body_budget::{BUDGET, BodyShare, Evicted};
-use crate::protocols::http::login::LoggedIn;
-use crate::protocols::http::side::{ClientSide, Next, Pulled};
+use super::{RequestHandler, RequestPlan};
+use crate::base::{ByteBuf, Reason};
+use crate::protocols::http::HttpGate;
+use crate::protocols::http::body_budget::{BUDGET, BodyEvicted, BodyShare};
+use crate::protocols::http::gate_response::HttpRefusal;
+use crate::protocols::http::login::CheckedHttpLogin;
+use crate::protocols::http::side::{AfterRequest, ClientSide, PullOutcome};
 use crate::wire::delete_objects;
-use crate::wire::http1::{BodyReader, Framing, Piece, Version};
+use crate::wire::http1::{BodyFraming, BodyPiece, BodyReader, HttpVersion};
 
 /// A request that is judged again when its body has come.
 pub(super) struct AwaitedBody<'a> {
     /// The head as the client has sent it.
     pub(super) head: Vec<u8>,
-    pub(super) login: Option<LoggedIn<'a>>,
+    pub(super) login: Option<CheckedHttpLogin<'a>>,
     /// Where the body begins in the outbox.
     pub(super) body_at: usize,
 }
 
 /// A limit at which the gate has stopped collecting. The body can still go on to the store, if its rule only observes.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Limit {
+pub(super) enum BodyLimit {
     Size,
     Budget,
 }
 
 /// Why a body has not come.
-enum Unreceived {
-    OverLimit(Limit),
-    Refused(Answer),
+enum ReceiveBodyError {
+    OverLimit(BodyLimit),
+    Refused(HttpRefusal),
     ClientLeft,
 }
 
-impl<'a, S: ClientSide> Client<'a, S> {
+impl<'a, S: ClientSide> RequestHandler<'a, S> {
     /// Reads the body into the outbox, and ends the request unless the rules let it through. Returns the body's share of
     /// the budget.
     pub(super) async fn await_body(
         &mut self,
-        plan: &mut Plan<'a>,
+        plan: &mut RequestPlan<'a>,
         awaited: Box<AwaitedBody<'a>>,
-    ) -> ControlFlow<Next, Box<BodyShare<'static>>> {
+    ) -> ControlFlow<AfterRequest, Box<BodyShare<'static>>> {
         let mut share = Box::new(BUDGET.begin());
         let judged = match self.receive(plan, awaited.body_at, &mut share).await {
             Ok(()) => self.judge_again(plan, &awaited, None),
-            Err(Unreceived::OverLimit(limit)) => self.judge_again(plan, &awaited, Some(limit)),
-            Err(Unreceived::Refused(answer)) => Err(RefusedRequest {
-                answer,
+            Err(ReceiveBodyError::OverLimit(limit)) => self.judge_again(plan, &awaited, Some(limit)),
+            Err(ReceiveBodyError::Refused(rejection)) => Err(RefusedRequest {
+                rejection,
                 facts: Some(plan.facts),
                 rule: plan.rule,
             }),
-            Err(Unreceived::ClientLeft) => return Break(Next::Reset),
+            Err(ReceiveBodyError::ClientLeft) => return Break(AfterRequest::Reset),
         };
         match judged {
             Ok(()) => Continue(share),
@@ -72,25 +72,25 @@ impl<'a, S: ClientSide> Client<'a, S> {
 
     async fn receive(
         &mut self,
-        plan: &Plan<'a>,
+        plan: &RequestPlan<'a>,
         body_at: usize,
         share: &mut BodyShare<'_>,
-    ) -> Result<(), Unreceived> {
+    ) -> Result<(), ReceiveBodyError> {
         let facts = &plan.facts;
         let bytes_max = bytes_max(self.gate);
-        if matches!(facts.framing, Framing::Length(length) if length > bytes_max as u64) {
-            return Err(Unreceived::OverLimit(Limit::Size));
+        if matches!(facts.framing, BodyFraming::Length(length) if length > bytes_max as u64) {
+            return Err(ReceiveBodyError::OverLimit(BodyLimit::Size));
         }
-        if facts.expect_continue && facts.version == Version::V11 && !self.side.is_whole() {
-            self.side.proceed();
+        if facts.expect_continue && facts.version == HttpVersion::V11 && !self.side.is_whole() {
+            self.side.send_continue();
         }
         let mut payload = PayloadCount::new(facts.framing);
         // A side only fills an outbox up to the size of one buffer.
-        let mut piece = Buf::default();
+        let mut piece = ByteBuf::default();
         loop {
             let framed = &self.space.outbox.filled()[body_at..];
             if payload.count(framed) > bytes_max {
-                return Err(Unreceived::OverLimit(Limit::Size));
+                return Err(ReceiveBodyError::OverLimit(BodyLimit::Size));
             }
             share.grow_to(framed.len(), self.gate.listener.added.max_buffered_body_bytes)?;
             if self.side.is_whole() {
@@ -103,26 +103,34 @@ impl<'a, S: ClientSide> Client<'a, S> {
     }
 
     /// Waits for more of the body, and meanwhile sends the `100 Continue`.
-    async fn pull_piece(&mut self, piece: &mut Buf, share: &BodyShare<'_>) -> Result<(), Unreceived> {
+    async fn pull_piece(
+        &mut self,
+        piece: &mut ByteBuf,
+        share: &BodyShare<'_>,
+    ) -> Result<(), ReceiveBodyError> {
         let deadline = Instant::now() + self.gate.settings.keys.limits.idle_timeout;
         let has_left = |error: io::Error| error.kind() != io::ErrorKind::WouldBlock;
         loop {
             if !self.side.is_empty() && self.side.push().is_err_and(has_left) {
-                return Err(Unreceived::ClientLeft);
+                return Err(ReceiveBodyError::ClientLeft);
             }
-            match self.side.pull(piece, self.gate).map_err(Unreceived::Refused)? {
-                Pulled::Moved => return Ok(()),
-                Pulled::Gone => return Err(Unreceived::ClientLeft),
-                Pulled::Blocked => {}
+            match self
+                .side
+                .pull(piece, self.gate)
+                .map_err(ReceiveBodyError::Refused)?
+            {
+                PullOutcome::Moved => return Ok(()),
+                PullOutcome::Gone => return Err(ReceiveBodyError::ClientLeft),
+                PullOutcome::Blocked => {}
             }
             let ready = poll_fn(|cx| {
                 let can_push = !self.side.is_empty() && self.side.poll_push(cx).is_ready();
                 if share.poll_evicted(cx).is_ready() {
-                    Poll::Ready(Err(Evicted.into()))
+                    Poll::Ready(Err(BodyEvicted.into()))
                 } else if can_push || self.side.poll_pull(cx).is_ready() {
                     Poll::Ready(Ok(()))
                 } else {
-                    let too_slow = || Unreceived::Refused(Answer::bad_request(408, TOO_SLOW));
+                    let too_slow = || ReceiveBodyError::Refused(HttpRefusal::bad_request(408, TOO_SLOW));
                     self.space.alarm.poll(cx, deadline).map(|()| Err(too_slow()))
                 }
             });
@@ -131,23 +139,25 @@ impl<'a, S: ClientSide> Client<'a, S> {
     }
 }
 
-impl From<Evicted> for Unreceived {
-    fn from(_: Evicted) -> Unreceived {
-        Unreceived::OverLimit(Limit::Budget)
+impl From<BodyEvicted> for ReceiveBodyError {
+    fn from(_: BodyEvicted) -> ReceiveBodyError {
+        ReceiveBodyError::OverLimit(BodyLimit::Budget)
     }
 }
 
-impl Limit {
-    pub(super) fn answer(self, gate: &Gate) -> Answer {
+impl BodyLimit {
+    pub(super) fn refusal(self, gate: &HttpGate) -> HttpRefusal {
         match self {
-            Limit::Size if gate.settings.keys.s3.is_some() => Answer::bad_request(413, TOO_MANY_KEYS),
-            Limit::Size => Answer::body_too_large(bytes_max(gate)),
-            Limit::Budget => Answer::new(Reason::Overloaded, BUDGET_IS_FULL),
+            BodyLimit::Size if gate.settings.keys.s3.is_some() => {
+                HttpRefusal::bad_request(413, TOO_MANY_KEYS)
+            }
+            BodyLimit::Size => HttpRefusal::body_too_large(bytes_max(gate)),
+            BodyLimit::Budget => HttpRefusal::new(Reason::Overloaded, BUDGET_IS_FULL),
         }
     }
 }
 
-fn bytes_max(gate: &Gate) -> usize {
+fn bytes_max(gate: &HttpGate) -> usize {
     match gate.settings.keys.s3 {
         Some(_) => delete_objects::BODY_BYTES_MAX,
         None => gate.listener.added.max_body_bytes,
@@ -163,7 +173,7 @@ struct PayloadCount {
 }
 
 impl PayloadCount {
-    fn new(framing: Framing) -> PayloadCount {
+    fn new(framing: BodyFraming) -> PayloadCount {
         PayloadCount {
             reader: BodyReader::new(framing, usize::MAX),
             read: 0,
@@ -183,22 +193,22 @@ impl PayloadCount {
             return None;
         }
         match self.reader.next(&framed[self.read..]).ok()? {
-            Piece::Data { skip, len } => {
+            BodyPiece::Data { skip, len } => {
                 self.read += skip + len;
                 Some(&framed[self.read - len..self.read])
             }
-            Piece::NeedMore { skip } => {
+            BodyPiece::NeedMore { skip } => {
                 self.read += skip;
                 None
             }
-            Piece::End { .. } => None,
+            BodyPiece::End { .. } => None,
         }
     }
 }
 
 /// A whole body without its chunks.
-pub(super) fn payload(framed: &[u8], framing: Framing) -> Cow<'_, [u8]> {
-    if framing != Framing::Chunked {
+pub(super) fn payload(framed: &[u8], framing: BodyFraming) -> Cow<'_, [u8]> {
+    if framing != BodyFraming::Chunked {
         return framed.into();
     }
     let mut chunks = PayloadCount::new(framing);

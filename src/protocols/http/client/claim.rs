@@ -9,20 +9,22 @@ use std::collections::BTreeSet;
 use http::StatusCode;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
-use super::Client;
-use crate::decide::rules::{Content, Mode, Request, Rule, RuleSet, SAFE_METHODS, Scratch, is_field_name};
-use crate::protocols::http::Gate;
-use crate::protocols::http::answer::Reply;
-use crate::protocols::http::request::Facts;
-use crate::protocols::http::side::{ClientSide, Next};
-use crate::report::{Report, WritingRead};
+use super::RequestHandler;
+use crate::decide::rules::{
+    HttpRule, HttpRuleInput, HttpRules, RequestContent, RuleMode, RuleScratch, SAFE_METHODS, is_field_name,
+};
+use crate::protocols::http::HttpGate;
+use crate::protocols::http::gate_response::GateResponse;
+use crate::protocols::http::request::RequestFacts;
+use crate::protocols::http::side::{AfterRequest, ClientSide};
+use crate::report::{GateReport, WritingRead};
 use crate::wire::http1::RequestHead;
 use crate::wire::report::{FENCING_FIELD, QUESTION_FIELD, REPORT_FIELD};
 
 /// The method that a request claims a resource for; `None` if the request is no claim.
 pub(super) fn method<'b>(
     head: &RequestHead<'_, 'b>,
-    rules: &RuleSet,
+    rules: &HttpRules,
 ) -> Result<Option<&'b str>, &'static str> {
     if head.method != "HEAD" {
         return Ok(None);
@@ -44,7 +46,7 @@ pub(super) fn method<'b>(
 }
 
 /// Whether a claim is only a question.
-pub(super) fn is_question(request: &Request<'_>) -> bool {
+pub(super) fn is_report_query(request: &HttpRuleInput<'_>) -> bool {
     request
         .fields
         .iter()
@@ -54,18 +56,18 @@ pub(super) fn is_question(request: &Request<'_>) -> bool {
 /// The answer to a question. The scratch has its claims.
 #[cold]
 pub(super) fn report(
-    gate: &Gate,
-    (request, content): (&Request<'_>, Content<'_>),
-    scratch: &Scratch,
+    gate: &HttpGate,
+    (request, content): (&HttpRuleInput<'_>, RequestContent<'_>),
+    scratch: &RuleScratch,
     is_logged_in: bool,
-) -> Box<Report> {
+) -> Box<GateReport> {
     let settings = &gate.settings;
     let miss = || {
         settings
             .rules
-            .miss(request, |scratch| _ = settings.extract(request, content, scratch))
+            .near_miss(request, |scratch| _ = settings.extract(request, content, scratch))
     };
-    let mut report = Box::new(Report {
+    let mut report = Box::new(GateReport {
         knows_s3: settings.keys.s3.is_some(),
         has_copied_user: settings.has_copied_user(),
         writing_reads: writing_reads(&settings.rules),
@@ -79,7 +81,7 @@ pub(super) fn report(
 }
 
 /// Where a method that usually reads can be a write.
-fn writing_reads(rules: &RuleSet) -> Vec<WritingRead> {
+fn writing_reads(rules: &HttpRules) -> Vec<WritingRead> {
     let mut all = Vec::new();
     for method in SAFE_METHODS {
         let writing = rules.rules.iter().filter(|rule| !rule.is_safe(method, |_| true));
@@ -95,8 +97,12 @@ fn writing_reads(rules: &RuleSet) -> Vec<WritingRead> {
     all
 }
 
-impl<S: ClientSide> Client<'_, S> {
-    pub(super) async fn answer_question(&mut self, facts: Facts, report: &Report) -> Next {
+impl<S: ClientSide> RequestHandler<'_, S> {
+    pub(super) async fn answer_report_query(
+        &mut self,
+        facts: RequestFacts,
+        report: &GateReport,
+    ) -> AfterRequest {
         let fields = vec![
             (REPORT_FIELD, report.text()),
             ("Cache-Control", "no-store".into()),
@@ -107,20 +113,24 @@ impl<S: ClientSide> Client<'_, S> {
     /// Answers that the claim holds, and names the resources: older writes on them have settled, and later
     /// ones are refused. If the write would go through without a fence, no resource is named. The answer also
     /// tells if the rule only observes.
-    pub(super) async fn grant(&mut self, facts: Facts, rule: Option<&Rule>) -> Next {
+    pub(super) async fn grant(&mut self, facts: RequestFacts, rule: Option<&HttpRule>) -> AfterRequest {
         let claims = self.space.scratch.claims();
         let names: Vec<String> = claims.map(|claim| encoded(claim.resource)).collect();
         let mut fields = Vec::new();
         if !names.is_empty() {
             fields.push(("Fencegate-Resource", names.join(", ")));
         }
-        if rule.map_or(self.gate.listener.mode(), |rule| rule.mode) == Mode::Observe {
+        if rule.map_or(self.gate.listener.mode(), |rule| rule.mode) == RuleMode::Observe {
             fields.push(("Fencegate-Mode", "observe".to_owned()));
         }
         self.answer_with(fields, facts).await
     }
 
-    async fn answer_with(&mut self, mut fields: Vec<(&'static str, String)>, facts: Facts) -> Next {
+    async fn answer_with(
+        &mut self,
+        mut fields: Vec<(&'static str, String)>,
+        facts: RequestFacts,
+    ) -> AfterRequest {
         // A body that no rule has read may still be coming.
         let whole = self.side.skip(&facts, self.gate).then_some(facts);
         fields.extend(
@@ -128,12 +138,12 @@ impl<S: ClientSide> Client<'_, S> {
                 .fencing
                 .map(|fencing| (FENCING_FIELD, fencing.word().into())),
         );
-        let reply = Reply {
+        let reply = GateResponse {
             status: StatusCode::NO_CONTENT,
             fields,
             body: Vec::new(),
         };
-        self.say(reply, whole).await
+        self.send_gate_response(reply, whole).await
     }
 }
 

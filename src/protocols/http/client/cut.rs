@@ -1,22 +1,24 @@
 //! Ends a request whose write was cut while the backend may have had enough of it.
 
-use super::{Client, Plan};
-use crate::protocols::http::exchange::{CutWrite, Failure, lose};
-use crate::protocols::http::side::{ClientSide, Next};
+use super::{RequestHandler, RequestPlan};
+use crate::protocols::http::exchange::{CutWrite, ExchangeError, lose};
+use crate::protocols::http::side::{AfterRequest, ClientSide};
 
-impl<'a, S: ClientSide> Client<'a, S> {
+impl<'a, S: ClientSide> RequestHandler<'a, S> {
     /// The client gets its refusal at once, and only a new holder waits for the backend.
     pub(super) async fn end_cut_write(
         &mut self,
-        plan: &Plan<'a>,
+        plan: &RequestPlan<'a>,
         write: CutWrite<'_>,
-        failure: Failure<'_>,
-    ) -> Next {
+        failure: ExchangeError<'_>,
+    ) -> AfterRequest {
         let gate = self.gate;
         let refused = async {
             match failure {
-                Failure::Refused(answer) => self.refuse_plan(plan, answer).await,
-                Failure::Reset | Failure::Unsent(_) | Failure::Unanswered(_) => Next::Reset,
+                ExchangeError::Refused(rejection) => self.refuse_plan(plan, rejection).await,
+                ExchangeError::Reset | ExchangeError::Unsent(_) | ExchangeError::Unanswered(_) => {
+                    AfterRequest::Reset
+                }
             }
         };
         let (settled, next) = tokio::join!(write.settle(gate), refused);

@@ -4,17 +4,19 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
 
-use super::{Client, Plan};
+use super::{RequestHandler, RequestPlan};
 use crate::decide::rules::verdict::Verdict;
 use crate::gate::admission;
-use crate::gate::upstream::{Conn, Priority};
-use crate::marks::keeper::{Flight, Keeper, Work};
-use crate::protocols::http::answer::Answer;
-use crate::protocols::http::exchange::{Answered, CutWrite, Exchange, Failure, Remarks, RequestInfo};
-use crate::protocols::http::side::{ClientSide, Next};
+use crate::gate::upstream::{ReservePriority, UpstreamConn};
+use crate::marks::keeper::{Flight, Keeper, WorkKind};
+use crate::protocols::http::exchange::{
+    CompletedExchange, CutWrite, ExchangeError, ExchangeSummary, HttpExchange, RequestInfo,
+};
+use crate::protocols::http::gate_response::HttpRefusal;
+use crate::protocols::http::side::{AfterRequest, ClientSide};
 use crate::protocols::http::{redirect, referer};
 
-impl<'a, S: ClientSide> Client<'a, S> {
+impl<'a, S: ClientSide> RequestHandler<'a, S> {
     /// Sends the request to the backend, and the answer to the client.
     #[expect(
         clippy::manual_async_fn,
@@ -23,33 +25,33 @@ impl<'a, S: ClientSide> Client<'a, S> {
     pub(super) fn forward(
         &mut self,
         keeper: &Keeper,
-        plan: &mut Plan<'a>,
+        plan: &mut RequestPlan<'a>,
         mut flight: Flight<'_>,
-    ) -> impl Future<Output = Next> {
+    ) -> impl Future<Output = AfterRequest> {
         async move {
-            let _busy = (!flight.is_fenced_write()).then(|| keeper.work.busy(Work::Request));
+            let _busy = (!flight.is_fenced_write()).then(|| keeper.work.busy(WorkKind::Request));
             let mut idle = self.idle_connection(plan, &flight);
             loop {
                 let conn = match idle.take() {
                     Some(conn) => conn,
                     None => match Box::pin(self.connect(&flight, plan)).await {
                         Ok(conn) => conn,
-                        Err(answer) => return Box::pin(self.refuse_plan(plan, answer)).await,
+                        Err(rejection) => return Box::pin(self.refuse_plan(plan, rejection)).await,
                     },
                 };
-                if let Err(answer) = self.authorize(plan) {
+                if let Err(rejection) = self.authorize(plan) {
                     drop((flight, conn));
-                    return Box::pin(self.refuse_plan(plan, answer)).await;
+                    return Box::pin(self.refuse_plan(plan, rejection)).await;
                 }
                 // `run` only borrows the exchange, or the task would need room for two.
                 let mut exchange = self.begin_exchange(plan, flight, conn);
                 let outcome = exchange.run().await;
                 let cut_write = exchange.cut_write();
-                let remarks = exchange.remarks();
+                let summary = exchange.summary();
                 drop(exchange);
-                self.log_remarks(remarks, plan);
+                self.log_summary(summary, plan);
                 flight = match outcome {
-                    Ok(answered) => return self.finish(answered),
+                    Ok(completed) => return self.finish(completed),
                     Err(failure) => match self.recover(plan, failure, cut_write).await {
                         Continue(flight) => flight,
                         Break(next) => return next,
@@ -60,8 +62,8 @@ impl<'a, S: ClientSide> Client<'a, S> {
     }
 
     /// The connection that only this client may use, or else one from the pool.
-    fn idle_connection(&mut self, plan: &Plan<'a>, flight: &Flight<'_>) -> Option<Conn> {
-        match self.space.own.take() {
+    fn idle_connection(&mut self, plan: &RequestPlan<'a>, flight: &Flight<'_>) -> Option<UpstreamConn> {
+        match self.space.dedicated_conn.take() {
             Some(mut own) => own.again().then_some(own),
             None if plan.facts.connection_auth => None,
             None => self.core.pool.take_for(self.priority(plan, flight)),
@@ -69,20 +71,24 @@ impl<'a, S: ClientSide> Client<'a, S> {
     }
 
     #[inline]
-    fn priority(&self, plan: &Plan<'a>, flight: &Flight<'_>) -> Priority {
+    fn priority(&self, plan: &RequestPlan<'a>, flight: &Flight<'_>) -> ReservePriority {
         let claims = &self.space.scratch.claims;
         if flight.is_fenced_write() || plan.raised {
-            Priority::FencedWrite
+            ReservePriority::FencedWrite
         } else if claims.verdict() == Verdict::Compare && claims.enforced().any(|claim| claim.token.is_some())
         {
-            Priority::HolderRead
+            ReservePriority::HolderRead
         } else {
-            Priority::Other
+            ReservePriority::Other
         }
     }
 
     /// Opens a new connection to the backend, unless the flight is cut meanwhile.
-    pub(super) async fn connect(&self, flight: &Flight<'_>, plan: &Plan<'a>) -> Result<Conn, Answer> {
+    pub(super) async fn connect(
+        &self,
+        flight: &Flight<'_>,
+        plan: &RequestPlan<'a>,
+    ) -> Result<UpstreamConn, HttpRefusal> {
         let raised = plan.rule.filter(|_| plan.raised).map(|rule| rule.drain_timeout);
         let keeper = self.gate.current_keeper.get();
         let connected =
@@ -98,7 +104,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
     }
 
     /// Puts the gate's secrets, if it has any, on the head in the outbox.
-    fn authorize(&mut self, plan: &Plan<'a>) -> Result<(), Answer> {
+    fn authorize(&mut self, plan: &RequestPlan<'a>) -> Result<(), HttpRefusal> {
         if let Some(secret) = self.gate.settings.referer_for(plan.facts.write, plan.rule) {
             referer::add(secret, &mut self.space.outbox);
         }
@@ -110,58 +116,58 @@ impl<'a, S: ClientSide> Client<'a, S> {
 
     fn begin_exchange<'e, 'k>(
         &'e mut self,
-        plan: &'e mut Plan<'a>,
+        plan: &'e mut RequestPlan<'a>,
         flight: Flight<'k>,
-        conn: Conn,
-    ) -> Exchange<'e, 'k, S> {
-        let about = RequestInfo {
+        conn: UpstreamConn,
+    ) -> HttpExchange<'e, 'k, S> {
+        let request = RequestInfo {
             facts: plan.facts,
             priority: self.priority(plan, &flight),
             names: &self.space.scratch,
             rule: plan.rule,
             origin: &self.space.origin,
-            line: &self.space.line,
+            log_info: &self.space.log_info,
         };
         let alarm = &mut self.space.alarm;
         let outbox = &mut self.space.outbox;
         let chunks = plan.chunks.as_deref_mut();
-        Exchange::new(
-            self.gate, self.core, self.side, alarm, outbox, chunks, about, flight, conn,
+        HttpExchange::new(
+            self.gate, self.core, self.side, alarm, outbox, chunks, request, flight, conn,
         )
     }
 
-    fn log_remarks(&self, remarks: Remarks, plan: &Plan<'a>) {
-        self.gate.check_duration(1, remarks.write_took, self.peer.address);
-        if let Some(reason) = remarks.cut_reason {
+    fn log_summary(&self, summary: ExchangeSummary, plan: &RequestPlan<'a>) {
+        self.gate.check_duration(1, summary.write_took, self.peer.address);
+        if let Some(reason) = summary.cut_reason {
             self.log_cut(reason);
         }
-        if let Some(status) = remarks.observed_redirect {
+        if let Some(status) = summary.observed_redirect {
             self.report(&redirect::observed(status), plan.rule, true, None, None);
         }
     }
 
-    fn finish(&mut self, answered: Answered) -> Next {
-        self.space.own = answered.own;
+    fn finish(&mut self, completed: CompletedExchange) -> AfterRequest {
+        self.space.dedicated_conn = completed.dedicated_conn;
         self.side.forget_head();
-        answered.next
+        completed.next
     }
 
     /// Returns the flight if the request can be sent again. Otherwise it ends the request.
     async fn recover<'k>(
         &mut self,
-        plan: &mut Plan<'a>,
-        failure: Failure<'k>,
+        plan: &mut RequestPlan<'a>,
+        failure: ExchangeError<'k>,
         cut_write: Option<Box<CutWrite<'k>>>,
-    ) -> ControlFlow<Next, Flight<'k>> {
+    ) -> ControlFlow<AfterRequest, Flight<'k>> {
         if let Some(write) = cut_write {
             return Break(Box::pin(self.end_cut_write(plan, *write, failure)).await);
         }
         match failure {
-            Failure::Reset => Break(Next::Reset),
-            Failure::Refused(answer) => Break(Box::pin(self.refuse_plan(plan, answer)).await),
-            Failure::Unsent(flight) => Continue(flight),
+            ExchangeError::Reset => Break(AfterRequest::Reset),
+            ExchangeError::Refused(rejection) => Break(Box::pin(self.refuse_plan(plan, rejection)).await),
+            ExchangeError::Unsent(flight) => Continue(flight),
             // The first try has emptied the outbox.
-            Failure::Unanswered(flight) => {
+            ExchangeError::Unanswered(flight) => {
                 *plan = match self.read_head() {
                     Ok(plan) => plan,
                     Err(why) => return Break(Box::pin(self.refuse_head(why)).await),

@@ -1,113 +1,125 @@
-//! From the head of a request to its [`Plan`]: the login, the rules, and the head that the backend gets. Nothing here
+//! From the head of a request to its [`RequestPlan`]: the login, the rules, and the head that the backend gets. Nothing here
 //! waits, looks at a mark or sends a byte.
 
 #![expect(clippy::result_large_err, reason = "the callers take it apart at once")]
 
 use super::body::AwaitedBody;
-use super::refusal::{RefusedRequest, Unplanned};
-use super::{Client, PeerLink, Plan, Workspace, claim, warn};
-use crate::base::{Buf, Reason};
+use super::refusal::{HeadRejection, RefusedRequest};
+use super::{ConnectedPeer, RequestHandler, RequestPlan, RequestWorkspace, claim, warn};
+use crate::base::{ByteBuf, Reason};
 use crate::config::EXCLUDED_CLIENT;
-use crate::decide::rules::{Content, Request, Rule};
+use crate::decide::rules::{HttpRule, HttpRuleInput, RequestContent};
 use crate::gate::LoginFailure;
-use crate::protocols::http::answer::Answer;
 use crate::protocols::http::body_end::BodyEnd;
 use crate::protocols::http::credentials::SignedChunks;
 use crate::protocols::http::exchange::open_request;
-use crate::protocols::http::login::LoggedIn;
+use crate::protocols::http::gate_response::HttpRefusal;
+use crate::protocols::http::login::CheckedHttpLogin;
 use crate::protocols::http::referer;
-use crate::protocols::http::request::Facts;
+use crate::protocols::http::request::RequestFacts;
 use crate::protocols::http::side::ClientSide;
 use crate::protocols::http::site::name_store_in;
-use crate::protocols::http::{Errors, Gate};
-use crate::wire::body::Body;
-use crate::wire::http1::{Forwarded, HeaderStorage, RequestHead, parse_request_with, write_request_head};
-use crate::wire::login::Flaw;
+use crate::protocols::http::{ErrorFormat, HttpGate};
+use crate::wire::body::LazyBody;
+use crate::wire::http1::{
+    ForwardedFields, HeaderStorage, RequestHead, parse_request_with, write_request_head,
+};
+use crate::wire::login::HttpLoginError;
 
-impl<'a, S: ClientSide> Client<'a, S> {
+impl<'a, S: ClientSide> RequestHandler<'a, S> {
     /// Reads the head and judges it by the rules. Leaves in the outbox what has come of the request for the
     /// backend.
-    pub(super) fn read_head(&mut self) -> Result<Plan<'a>, Unplanned<'a>> {
-        self.space.line.clear();
+    pub(super) fn read_head(&mut self) -> Result<RequestPlan<'a>, HeadRejection<'a>> {
+        self.space.log_info.clear();
         let mut storage = HeaderStorage::new();
-        let head = parse_request_with(self.side.head(), &mut storage, self.gate.settings.flaws())
-            .map_err(|error| Unplanned::Refused(RefusedRequest::unread(error.into())))?;
-        let incoming = Incoming::new(self.gate, self.peer, &head, self.side.head().len());
-        incoming.note_in(self.space);
+        let head = parse_request_with(
+            self.side.head(),
+            &mut storage,
+            self.gate.settings.violation_policy(),
+        )
+        .map_err(|error| HeadRejection::Refused(RefusedRequest::unread(error.into())))?;
+        let incoming = IncomingRequest::new(self.gate, self.peer, &head, self.side.head().len());
+        incoming.record_in(self.space);
         let mut plan = incoming.plan(&*self.side, self.space)?;
         drop(head);
 
         // Before anything is raised or sent, because a malformed request must do neither.
         let chunks = plan.chunks.as_deref_mut();
         open_request(self.side, chunks, &plan.facts, &mut self.space.outbox, self.gate)
-            .map_err(|answer| Unplanned::refused(answer, plan.facts, plan.rule))?;
+            .map_err(|rejection| HeadRejection::refused(rejection, plan.facts, plan.rule))?;
         Ok(plan)
     }
 }
 
 /// A request whose head is parsed, but not judged yet. The head's bytes live for `'h`.
-pub(super) struct Incoming<'a, 'r, 'h> {
-    pub(super) gate: &'a Gate,
-    pub(super) peer: &'h PeerLink,
+pub(super) struct IncomingRequest<'a, 'r, 'h> {
+    pub(super) gate: &'a HttpGate,
+    pub(super) peer: &'h ConnectedPeer,
     pub(super) head: &'r RequestHead<'h, 'h>,
     /// What the rules read. For a claim, it has the method that the claim names.
-    pub(super) request: Request<'h>,
+    pub(super) request: HttpRuleInput<'h>,
     /// The target without its query, which can hold a token or a signature.
     path: &'h str,
-    pub(super) facts: Facts,
+    pub(super) facts: RequestFacts,
     /// Why the request's `Fencegate-Claim` is malformed.
     bad_claim: Option<&'static str>,
-    pub(super) is_question: bool,
+    pub(super) is_report_query: bool,
 }
 
-impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
+impl<'a, 'r, 'h> IncomingRequest<'a, 'r, 'h> {
     #[inline(always)] // otherwise each request copies the result
     pub(super) fn new(
-        gate: &'a Gate,
-        peer: &'h PeerLink,
+        gate: &'a HttpGate,
+        peer: &'h ConnectedPeer,
         head: &'r RequestHead<'h, 'h>,
         head_len: usize,
     ) -> Self {
         let claim = claim::method(head, &gate.settings.rules);
         let claimed_method = claim.unwrap_or_default();
-        let request = Request {
+        let request = HttpRuleInput {
             method: claimed_method.unwrap_or(head.method),
             ..peer.request(head)
         };
         let query_at = memchr::memchr(b'?', head.target.as_bytes());
-        Incoming {
+        IncomingRequest {
             gate,
             peer,
             head,
             path: query_at.map_or(head.target, |at| &head.target[..at]),
             facts: facts_of(gate, head, head_len, claimed_method),
             bad_claim: claim.err(),
-            is_question: claimed_method.is_some() && claim::is_question(&request),
+            is_report_query: claimed_method.is_some() && claim::is_report_query(&request),
             request,
         }
     }
 
     /// Keeps what the log and the answer need when the head is gone.
     #[inline]
-    fn note_in(&self, space: &mut Workspace) {
-        space.line.note(self.head.method, self.path);
-        space.line.note_statement(self.head);
+    fn record_in(&self, space: &mut RequestWorkspace) {
+        space.log_info.record(self.head.method, self.path);
+        space.log_info.record_stated(self.head);
         let may_write = self.facts.write || self.gate.listener.added.allows_override;
         if may_write || self.gate.settings.site().is_some() {
-            space.origin.note(self.head, self.peer.secure);
+            space.origin.record(self.head, self.peer.secure);
         }
         space.path.clear();
-        if self.gate.settings.keys.errors == Errors::S3 {
+        if self.gate.settings.keys.errors == ErrorFormat::S3 {
             space.path.push_str(self.path);
         }
     }
 
     /// The first check that fails gives the answer. Leaves the claims in the scratch, and the head in the outbox.
-    fn plan(&self, side: &impl ClientSide, space: &mut Workspace) -> Result<Plan<'a>, Unplanned<'a>> {
-        self.check_form().map_err(|answer| self.refuse(answer, None))?;
+    fn plan(
+        &self,
+        side: &impl ClientSide,
+        space: &mut RequestWorkspace,
+    ) -> Result<RequestPlan<'a>, HeadRejection<'a>> {
+        self.check_syntax()
+            .map_err(|rejection| self.refuse(rejection, None))?;
         let login = self.log_in(space)?;
-        warn::of_s3(self.gate, &self.request, self.path);
-        self.check_sender().map_err(|answer| self.refuse(answer, None))?;
+        warn::warn_if_signed_for_s3(self.gate, &self.request, self.path);
+        self.check_sender()
+            .map_err(|rejection| self.refuse(rejection, None))?;
 
         let mut body = None;
         let content = self.content(side, &mut body);
@@ -116,11 +128,11 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
             .settings
             .extract(&self.request, content, &mut space.scratch);
         if let Some(bucket) = judged.bucket {
-            space.line.note_bucket(bucket);
+            space.log_info.record_bucket(bucket);
         }
         let mut plan = self.judge(&judged, content, login.as_ref(), &mut space.scratch)?;
 
-        let refuse = |answer| self.refuse(answer, judged.rule);
+        let refuse = |rejection| self.refuse(rejection, judged.rule);
         let outbox = &mut space.outbox;
         self.write_head(outbox, side.buffer_max()).map_err(refuse)?;
         plan.chunks = self
@@ -128,7 +140,7 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
             .map_err(refuse)?;
         if judged.needs_keys && !self.facts.claims || space.scratch.claims.needs_body() {
             if plan.chunks.is_some() {
-                return Err(refuse(Answer::new(Reason::BadRequest, SIGNED_CHUNKS)).into());
+                return Err(refuse(HttpRefusal::new(Reason::BadRequest, SIGNED_CHUNKS)).into());
             }
             plan.awaited = Some(Box::new(AwaitedBody {
                 head: side.head().to_vec(),
@@ -147,59 +159,68 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
 
     /// What the rules can see of the body at once. A body that has come with its head gets its place in `room`.
     #[inline]
-    fn content<'b, 'c>(&'b self, side: &'b impl ClientSide, room: &'c mut Option<Body<'b>>) -> Content<'c> {
+    fn content<'b, 'c>(
+        &'b self,
+        side: &'b impl ClientSide,
+        room: &'c mut Option<LazyBody<'b>>,
+    ) -> RequestContent<'c> {
         if !self.gate.settings.rules.reads_bodies() {
-            return Content::Unread;
+            return RequestContent::Unread;
         }
         if self.facts.claims && self.facts.framing.is_empty() {
-            return Content::InQuery;
+            return RequestContent::InQuery;
         }
         let bytes_max = self.gate.listener.added.max_body_bytes;
         match side.body_at_hand(self.facts.framing) {
             Some(bytes) if bytes.len() <= bytes_max => {
-                Content::Whole(room.insert(Body::new(bytes, self.head.fields, bytes_max)))
+                RequestContent::Whole(room.insert(LazyBody::new(bytes, self.head.fields, bytes_max)))
             }
-            Some(_) | None => Content::Unread,
+            Some(_) | None => RequestContent::Unread,
         }
     }
 
     /// Whether the gate takes this kind of request, from any client.
     #[inline]
-    fn check_form(&self) -> Result<(), Answer> {
-        if let Some((reason, detail)) = self.gate.settings.flaw_of(self.head)
+    fn check_syntax(&self) -> Result<(), HttpRefusal> {
+        if let Some((reason, detail)) = self.gate.settings.head_violation(self.head)
             && !self.gate.settings.only_observes()
         {
-            return Err(Answer::new(reason, detail));
+            return Err(HttpRefusal::new(reason, detail));
         }
         match self.bad_claim {
-            Some(detail) => Err(Answer::new(Reason::BadRequest, detail)),
+            Some(detail) => Err(HttpRefusal::new(Reason::BadRequest, detail)),
             None => Ok(()),
         }
     }
 
     /// `None` if the request needs no login.
     #[inline]
-    fn log_in(&self, space: &mut Workspace) -> Result<Option<LoggedIn<'a>>, Unplanned<'a>> {
+    fn log_in(
+        &self,
+        space: &mut RequestWorkspace,
+    ) -> Result<Option<CheckedHttpLogin<'a>>, HeadRejection<'a>> {
         if !self.gate.listener.access.checks_logins() {
             return Ok(None);
         }
-        let login = match LoggedIn::check(self.gate, self.head, &mut space.login) {
+        let login = match CheckedHttpLogin::check(self.gate, self.head, &mut space.login) {
             Ok(login) => login,
             // A question changes nothing.
-            Err(LoginFailure::Flawed(Flaw::Missing)) if self.is_question && self.facts.framing.is_empty() => {
+            Err(LoginFailure::Invalid(HttpLoginError::Missing))
+                if self.is_report_query && self.facts.framing.is_empty() =>
+            {
                 return Ok(None);
             }
-            Err(failure) => return Err(Unplanned::Stranger(failure, self.facts)),
+            Err(failure) => return Err(HeadRejection::LoginFailed(failure, self.facts)),
         };
-        space.line.stated.set_login(&login.client.name);
+        space.log_info.stated.set_login(&login.client.name);
         Ok(Some(login))
     }
 
     /// Whether this client may use the gate's credentials.
-    fn check_sender(&self) -> Result<(), Answer> {
+    fn check_sender(&self) -> Result<(), HttpRefusal> {
         match self.gate.settings.credentials() {
             Some(credentials) if !credentials.allow(&self.request.from) => {
-                Err(Answer::new(Reason::NotAllowed, EXCLUDED_CLIENT))
+                Err(HttpRefusal::new(Reason::NotAllowed, EXCLUDED_CLIENT))
             }
             Some(_) | None => Ok(()),
         }
@@ -207,9 +228,9 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
 
     /// Begins the outbox with the head for the backend.
     #[inline]
-    fn write_head(&self, outbox: &mut Buf, buffer_max: usize) -> Result<(), Answer> {
+    fn write_head(&self, outbox: &mut ByteBuf, buffer_max: usize) -> Result<(), HttpRefusal> {
         let settings = &self.gate.settings;
-        let forwarded = Forwarded {
+        let forwarded = ForwardedFields {
             client_ip: &self.peer.ip,
             proto: if self.peer.secure { "https" } else { "http" },
             via: self.peer.version,
@@ -221,7 +242,7 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
         match settings.site() {
             Some(site) if !self.facts.claims => {
                 let named = site.name_in(outbox.end(), self.head.host);
-                named.or_else(|answer| settings.only_observes().then_some(()).ok_or(answer))
+                named.or_else(|rejection| settings.only_observes().then_some(()).ok_or(rejection))
             }
             None if self.head.host.is_empty() => {
                 name_store_in(outbox.end(), &settings.keys.upstream.url);
@@ -235,12 +256,12 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
     #[inline]
     fn check_signable(
         &self,
-        outbox: &mut Buf,
-        login: Option<&LoggedIn<'_>>,
+        outbox: &mut ByteBuf,
+        login: Option<&CheckedHttpLogin<'_>>,
         bucket: Option<&str>,
-    ) -> Result<Option<Box<SignedChunks>>, Answer> {
+    ) -> Result<Option<Box<SignedChunks>>, HttpRefusal> {
         let settings = &self.gate.settings;
-        let Some(credentials) = settings.credentials().filter(|_| !self.is_question) else {
+        let Some(credentials) = settings.credentials().filter(|_| !self.is_report_query) else {
             if settings.keys.upstream.referer_file.is_some() && self.facts.write && !self.facts.claims {
                 referer::check_unsigned(self.head)?;
             }
@@ -252,9 +273,9 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
         credentials.current().check(outbox, bucket)
     }
 
-    pub(super) fn refuse(&self, answer: Answer, rule: Option<&'a Rule>) -> RefusedRequest<'a> {
+    pub(super) fn refuse(&self, rejection: HttpRefusal, rule: Option<&'a HttpRule>) -> RefusedRequest<'a> {
         RefusedRequest {
-            answer,
+            rejection,
             facts: Some(self.facts),
             rule,
         }
@@ -262,9 +283,14 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
 }
 
 /// The facts of the head, and what the gate's settings and a claim change in them.
-fn facts_of(gate: &Gate, head: &RequestHead<'_, '_>, head_len: usize, claimed_method: Option<&str>) -> Facts {
+fn facts_of(
+    gate: &HttpGate,
+    head: &RequestHead<'_, '_>,
+    head_len: usize,
+    claimed_method: Option<&str>,
+) -> RequestFacts {
     let settings = &gate.settings;
-    let mut facts = Facts::of(head, head_len, &settings.rules);
+    let mut facts = RequestFacts::of(head, head_len, &settings.rules);
     // With credentials, the backend never sees the client's login.
     facts.connection_auth &= settings.credentials().is_none();
     if let Some(method) = claimed_method {

@@ -1,15 +1,15 @@
 //! One request of a client, on its way to the backend and back. HTTP/1.1 and HTTP/2 look the same here: both
 //! are a [`ClientSide`].
 //!
-//! [`Client::handle`] has the steps. Each request takes three of them:
+//! [`RequestHandler::handle`] has the steps. Each request takes three of them:
 //!
-//! 1. `head.rs` reads the head, checks the login and asks the rules. `judge.rs` makes a `Plan` of their verdict.
+//! 1. `head.rs` reads the head, checks the login and asks the rules. `judge.rs` makes a `RequestPlan` of their verdict.
 //! 2. `admit.rs` compares the tokens. The result is a flight.
 //! 3. `forward.rs` sends the request to the backend, and its answer to the client.
 //!
 //! `claim.rs` answers requests that only claim a resource. `body.rs` collects a body that the rules have to see.
 //! `refusal.rs` tells the client why its request doesn't go through. `cut.rs` follows a cut write to its end.
-//! `warn.rs` notices gaps in the configuration. `link.rs` finds the client behind a proxy.
+//! `warn.rs` notices gaps in the configuration. `peer.rs` finds the client behind a proxy.
 //! `traffic.rs` counts the kinds of requests.
 //!
 //! The rare steps stand in `Box::pin`. Their futures are large, and each request in flight would need room for them.
@@ -21,7 +21,7 @@ mod cut;
 mod forward;
 mod head;
 mod judge;
-mod link;
+mod peer;
 mod refusal;
 mod traffic;
 mod warn;
@@ -32,35 +32,35 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use self::body::AwaitedBody;
-pub(crate) use self::link::PeerLink;
-use super::answer::Answer;
+pub(crate) use self::peer::ConnectedPeer;
 use super::credentials::SignedChunks;
-use super::line::Line;
-use super::redirect::Origin;
-use super::request::Facts;
-use super::side::{ClientSide, Next};
-use super::{Core, Gate};
-use crate::base::{Buf, ClientCert};
-use crate::decide::rules::{self, Rule, Scratch};
-use crate::gate::upstream::Conn;
-use crate::gate::{Held, TrackedSession};
-use crate::net::Alarm;
-use crate::observe::Uncompared;
-use crate::report::Report;
+use super::gate_response::HttpRefusal;
+use super::log_info::RequestLogInfo;
+use super::redirect::RequestOrigin;
+use super::request::RequestFacts;
+use super::side::{AfterRequest, ClientSide};
+use super::{HttpCore, HttpGate};
+use crate::base::{ByteBuf, ClientCert};
+use crate::decide::rules::{self, HttpRule, RuleScratch};
+use crate::gate::upstream::UpstreamConn;
+use crate::gate::{HeldToken, TrackedSession};
+use crate::net::DeadlineTimer;
+use crate::observe::UncomparedWrite;
+use crate::report::GateReport;
 use crate::wire::http1::RequestHead;
 
 /// A client with one request, and the gate that the request began with.
-pub struct Client<'a, S> {
-    pub gate: &'a Arc<Gate>,
-    pub core: &'a Core,
-    pub peer: &'a PeerLink,
+pub struct RequestHandler<'a, S> {
+    pub gate: &'a Arc<HttpGate>,
+    pub core: &'a HttpCore,
+    pub peer: &'a ConnectedPeer,
     pub side: &'a mut S,
-    pub space: &'a mut Workspace,
+    pub space: &'a mut RequestWorkspace,
 }
 
-impl<S: ClientSide> Client<'_, S> {
+impl<S: ClientSide> RequestHandler<'_, S> {
     /// Serves one request, whose head has come.
-    pub async fn handle(&mut self) -> Next {
+    pub async fn handle(&mut self) -> AfterRequest {
         let mut plan = match self.read_head() {
             Ok(plan) => plan,
             Err(why) => return Box::pin(self.refuse_head(why)).await,
@@ -75,17 +75,17 @@ impl<S: ClientSide> Client<'_, S> {
         let gate = self.gate;
         let _open = plan.facts.write.then(|| gate.sessions.open_write());
         if let Some(report) = plan.report.take() {
-            return Box::pin(self.answer_question(plan.facts, &report)).await;
+            return Box::pin(self.answer_report_query(plan.facts, &report)).await;
         }
         // Before the tokens are compared, because a request that can't be signed must not raise a mark.
-        if let Err(answer) = self.check_role() {
-            return Box::pin(self.refuse_plan(&plan, answer)).await;
+        if let Err(rejection) = self.check_role() {
+            return Box::pin(self.refuse_plan(&plan, rejection)).await;
         }
 
         let keeper = self.gate.current_keeper.local();
         let flight = match self.admit(&keeper.0, &mut plan).await {
             Ok(flight) => flight,
-            Err(answer) => return Box::pin(self.refuse_plan(&plan, answer)).await,
+            Err(rejection) => return Box::pin(self.refuse_plan(&plan, rejection)).await,
         };
         if plan.facts.claims {
             drop(flight);
@@ -104,18 +104,18 @@ impl<S: ClientSide> Client<'_, S> {
     #[inline]
     fn track(&mut self) -> Option<TrackedSession> {
         let (gate, space) = (self.gate, &mut *self.space);
-        gate.listener.behaviour.stops_patiently.then_some(())?;
-        let held = Held::in_claims(&space.scratch.claims)?;
+        gate.listener.behaviour.stop_waits_for_sessions.then_some(())?;
+        let held = HeldToken::in_claims(&space.scratch.claims)?;
         let tracked =
             (space.tracked.take()).unwrap_or_else(|| gate.phase.sessions.track_requests(&gate.listener));
-        tracked.describe_holder(self.peer.address, &space.line.stated, held);
+        tracked.describe_holder(self.peer.address, &space.log_info.stated, held);
         Some(tracked)
     }
 
     /// Whether the listener's role, if it has one, has credentials that are still valid.
-    fn check_role(&self) -> Result<(), Answer> {
+    fn check_role(&self) -> Result<(), HttpRefusal> {
         match &self.gate.listener.role {
-            Some(role) => role.check(SystemTime::now()).map_err(Answer::from),
+            Some(role) => role.check(SystemTime::now()).map_err(HttpRefusal::from),
             None => Ok(()),
         }
     }
@@ -123,7 +123,7 @@ impl<S: ClientSide> Client<'_, S> {
 
 /// The client of the current request on a connection.
 #[derive(Clone, Debug)]
-pub struct Peer {
+pub struct HttpPeer {
     /// The address. Behind a trusted proxy, it is the one that the proxy names. An IPv4 address is never written as IPv6.
     pub address: IpAddr,
     /// What the gate appends to `X-Forwarded-For`. Without a proxy, it is the address as text.
@@ -138,29 +138,29 @@ pub struct Peer {
 
 /// Room that the requests of a client use one after the other.
 #[derive(Debug, Default)]
-pub struct Workspace {
-    pub alarm: Alarm,
+pub struct RequestWorkspace {
+    pub alarm: DeadlineTimer,
     /// Bytes for the backend.
-    pub outbox: Buf,
-    scratch: Scratch,
+    pub outbox: ByteBuf,
+    scratch: RuleScratch,
     /// A backend connection that was authenticated for this client. No other client may use it.
-    own: Option<Conn>,
+    dedicated_conn: Option<UpstreamConn>,
     /// The path of the current request; empty if refusals don't name it.
     path: String,
     /// The first line of the current request, for the log.
-    line: Line,
+    log_info: RequestLogInfo,
     /// How the client has named the gate in the current request, if that is a write or the listener has a site.
-    origin: Origin,
+    origin: RequestOrigin,
     /// Room for the check of a login.
     login: Vec<u8>,
     /// Kept between two requests.
     tracked: Option<TrackedSession>,
 }
 
-impl Workspace {
+impl RequestWorkspace {
     /// Makes it ready for another client.
-    pub fn leave(&mut self) {
-        self.own = None;
+    pub fn reset(&mut self) {
+        self.dedicated_conn = None;
         self.login.clear();
         self.login.shrink_to(crate::base::buf::BUF_MIN);
         self.outbox.clear();
@@ -169,30 +169,30 @@ impl Workspace {
 }
 
 /// A request that the rules let through, or whose tokens are still to be compared.
-struct Plan<'a> {
-    facts: Facts,
-    rule: Option<&'a Rule>,
+struct RequestPlan<'a> {
+    facts: RequestFacts,
+    rule: Option<&'a HttpRule>,
     /// The request was the first one to present its token.
     raised: bool,
     /// The request is a write whose token no fence compares.
-    uncompared: Option<Uncompared>,
+    uncompared: Option<UncomparedWrite>,
     /// The rules have to see the request's body.
     awaited: Option<Box<AwaitedBody<'a>>>,
     /// Rewrites a body that the client has signed. A `DeleteObjects` with such a body is refused.
     chunks: Option<Box<SignedChunks>>,
     /// The request is a question, and this is its answer.
-    report: Option<Box<Report>>,
+    report: Option<Box<GateReport>>,
 }
 
-impl Peer {
+impl HttpPeer {
     /// What the rules read of this client's request.
-    fn request<'a>(&'a self, head: &RequestHead<'a, 'a>) -> rules::Request<'a> {
-        rules::Request {
+    fn request<'a>(&'a self, head: &RequestHead<'a, 'a>) -> rules::HttpRuleInput<'a> {
+        rules::HttpRuleInput {
             method: head.method,
             target: head.target,
             host: head.host,
             fields: head.fields,
-            from: rules::Sender {
+            from: rules::ClientIdentity {
                 ip: self.address,
                 cert: self.cert.as_deref(),
             },

@@ -5,56 +5,56 @@ use std::io;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use super::super::answer::{Answer, Form, Reply, request_id};
+use super::super::gate_response::{ErrorBodyFormat, GateResponse, HttpRefusal, request_id};
 use super::super::login;
-use super::super::request::Facts;
-use super::super::side::{ClientSide, Next};
-use super::super::{Errors, Gate};
+use super::super::request::RequestFacts;
+use super::super::side::{AfterRequest, ClientSide};
+use super::super::{ErrorFormat, HttpGate};
 use super::claim::encoded;
-use super::{Client, Plan};
+use super::{RequestHandler, RequestPlan};
 use crate::base::Reason;
 use crate::decide::rules::verdict::Verdict;
-use crate::decide::rules::{Rule, Scratch};
+use crate::decide::rules::{HttpRule, RuleScratch};
 use crate::gate::LoginFailure;
-use crate::gate::admission::{self, Refusal, asks_of};
+use crate::gate::admission::{self, Refusal, resource_claims_of};
 use crate::observe::{CutReason, events};
-use crate::wire::report::{ACCESS_FIELD, Access};
+use crate::wire::report::{ACCESS_FIELD, RequestAccess};
 
 /// A request that is refused, and what is known of it.
 pub(super) struct RefusedRequest<'a> {
-    pub(super) answer: Answer,
+    pub(super) rejection: HttpRefusal,
     /// `None` if the head could not be read.
-    pub(super) facts: Option<Facts>,
-    pub(super) rule: Option<&'a Rule>,
+    pub(super) facts: Option<RequestFacts>,
+    pub(super) rule: Option<&'a HttpRule>,
 }
 
 /// Why a request is refused by its head.
-pub(super) enum Unplanned<'a> {
+pub(super) enum HeadRejection<'a> {
     Refused(RefusedRequest<'a>),
-    Stranger(LoginFailure<'a>, Facts),
+    LoginFailed(LoginFailure<'a>, RequestFacts),
 }
 
 impl RefusedRequest<'_> {
     /// For a request whose head could not be read.
-    pub(super) fn unread(answer: Answer) -> Self {
+    pub(super) fn unread(rejection: HttpRefusal) -> Self {
         RefusedRequest {
-            answer,
+            rejection,
             facts: None,
             rule: None,
         }
     }
 }
 
-impl<'a> From<RefusedRequest<'a>> for Unplanned<'a> {
+impl<'a> From<RefusedRequest<'a>> for HeadRejection<'a> {
     fn from(refused: RefusedRequest<'a>) -> Self {
-        Unplanned::Refused(refused)
+        HeadRejection::Refused(refused)
     }
 }
 
-impl<'a> Unplanned<'a> {
-    pub(super) fn refused(answer: Answer, facts: Facts, rule: Option<&'a Rule>) -> Self {
-        Unplanned::Refused(RefusedRequest {
-            answer,
+impl<'a> HeadRejection<'a> {
+    pub(super) fn refused(rejection: HttpRefusal, facts: RequestFacts, rule: Option<&'a HttpRule>) -> Self {
+        HeadRejection::Refused(RefusedRequest {
+            rejection,
             facts: Some(facts),
             rule,
         })
@@ -63,7 +63,7 @@ impl<'a> Unplanned<'a> {
 
 /// Why the rules refuse the request whose claims are in the scratch, if they do.
 #[inline]
-pub(super) fn by_rules(gate: &Gate, scratch: &Scratch, rule: Option<&Rule>) -> Option<Refusal> {
+pub(super) fn by_rules(gate: &HttpGate, scratch: &RuleScratch, rule: Option<&HttpRule>) -> Option<Refusal> {
     let Verdict::Refuse(objection) = scratch.claims.verdict() else {
         return None;
     };
@@ -71,39 +71,45 @@ pub(super) fn by_rules(gate: &Gate, scratch: &Scratch, rule: Option<&Rule>) -> O
     // A standby instance doesn't say what is wrong with a token: only the active one knows the marks.
     Some(match rule {
         Some(_) if !keeper.is_owner() => Refusal::not_owner(&keeper),
-        _ => Refusal::objected(objection, &scratch.claims),
+        _ => Refusal::from_objection(objection, &scratch.claims),
     })
 }
 
 /// How long a client may take to accept an answer of the gate's own.
 const FLUSH_MAX: Duration = Duration::from_secs(10);
 
-impl<'a, S: ClientSide> Client<'a, S> {
+impl<'a, S: ClientSide> RequestHandler<'a, S> {
     /// Refuses a request whose head could not be read.
-    pub async fn refuse_unread(&mut self, answer: Answer) -> Next {
-        self.space.line.clear();
-        self.refuse(RefusedRequest::unread(answer)).await
+    pub async fn refuse_unread(&mut self, rejection: HttpRefusal) -> AfterRequest {
+        self.space.log_info.clear();
+        self.refuse(RefusedRequest::unread(rejection)).await
     }
 
-    pub(super) async fn refuse_head(&mut self, why: Unplanned<'a>) -> Next {
+    pub(super) async fn refuse_head(&mut self, why: HeadRejection<'a>) -> AfterRequest {
         match why {
-            Unplanned::Refused(refused) => self.refuse(refused).await,
-            Unplanned::Stranger(failure, facts) => {
-                self.gate.note_failed_login(failure, self.peer.address);
+            HeadRejection::Refused(refused) => self.refuse(refused).await,
+            HeadRejection::LoginFailed(failure, facts) => {
+                self.gate.record_failed_login(failure, self.peer.address);
                 let whole = self.side.skip(&facts, self.gate).then_some(facts);
-                self.say(login::refusal(self.gate, failure, facts.head_only), whole)
+                self.send_gate_response(login::refusal(self.gate, failure, facts.head_only), whole)
                     .await
             }
         }
     }
 
     /// Refuses a request whose body may have been sent in part.
-    pub(super) async fn refuse_plan(&mut self, plan: &Plan<'a>, mut answer: Answer) -> Next {
-        if answer.refusal.resource.is_none() {
-            answer.refusal = answer.refusal.about(&asks_of(&self.space.scratch.claims), 0);
+    pub(super) async fn refuse_plan(
+        &mut self,
+        plan: &RequestPlan<'a>,
+        mut rejection: HttpRefusal,
+    ) -> AfterRequest {
+        if rejection.refusal.resource.is_none() {
+            rejection.refusal = rejection
+                .refusal
+                .about(&resource_claims_of(&self.space.scratch.claims), 0);
         }
         self.refuse(RefusedRequest {
-            answer,
+            rejection,
             facts: Some(plan.facts),
             rule: plan.rule,
         })
@@ -112,43 +118,49 @@ impl<'a, S: ClientSide> Client<'a, S> {
 
     /// Gives the gate's own answer. If the client is still sending its body, the connection closes after the
     /// answer.
-    pub(super) async fn refuse(&mut self, refused: RefusedRequest<'a>) -> Next {
+    pub(super) async fn refuse(&mut self, refused: RefusedRequest<'a>) -> AfterRequest {
         let RefusedRequest {
-            mut answer,
+            mut rejection,
             facts,
             rule,
         } = refused;
         let gate = self.gate;
         gate.decisions(rule.map(|rule| rule.index))
-            .count_refused(answer.refusal.reason, false);
-        answer.conditional = facts.is_some_and(|facts| facts.conditional);
+            .count_refused(rejection.refusal.reason, false);
+        rejection.conditional = facts.is_some_and(|facts| facts.conditional);
         let whole = facts.filter(|facts| self.side.skip(facts, gate));
-        let id = (gate.settings.keys.errors == Errors::S3).then(request_id);
+        let id = (gate.settings.keys.errors == ErrorFormat::S3).then(request_id);
         let write = facts.is_some_and(|facts| facts.writes_to_store());
-        self.report(&answer.refusal, rule, write, Some(answer.status()), id.as_deref());
+        self.report(
+            &rejection.refusal,
+            rule,
+            write,
+            Some(rejection.status()),
+            id.as_deref(),
+        );
         let form = match &id {
-            None => Form::Problem,
-            Some(id) => Form::S3 {
+            None => ErrorBodyFormat::Problem,
+            Some(id) => ErrorBodyFormat::S3 {
                 path: facts.map_or("", |_| &self.space.path),
                 id,
             },
         };
         let rule = rule.map(|rule| &*rule.name);
         let head_only = facts.is_some_and(|facts| facts.head_only);
-        let mut reply = answer.reply(form, rule, head_only);
-        let stale = answer
+        let mut reply = rejection.reply(form, rule, head_only);
+        let stale = rejection
             .refusal
             .resource
-            .filter(|_| answer.refusal.reason == Reason::StaleToken);
+            .filter(|_| rejection.refusal.reason == Reason::StaleToken);
         if let Some(lock) = stale.and_then(|resource| gate.settings.rules.former.guards.name_of(&resource)) {
             reply.fields.push(("Fencegate-Lock", encoded(&lock)));
         }
         let of_hold = facts.filter(|facts| facts.fencing.is_some());
-        let access = of_hold.map(|facts| Access::of(facts.write));
+        let access = of_hold.map(|facts| RequestAccess::of(facts.write));
         reply
             .fields
             .extend(access.map(|access| (ACCESS_FIELD, access.word().into())));
-        self.say(reply, whole).await
+        self.send_gate_response(reply, whole).await
     }
 
     /// Reports a refusal to the log and to the admin address. Without a `status` it is only observed, and
@@ -156,18 +168,18 @@ impl<'a, S: ClientSide> Client<'a, S> {
     pub(super) fn report(
         &self,
         refusal: &Refusal,
-        rule: Option<&Rule>,
+        rule: Option<&HttpRule>,
         write: bool,
         status: Option<u16>,
         request_id: Option<&str>,
     ) {
         let keeper = self.gate.current_keeper.get();
-        let event = events::Refusal {
+        let event = events::RefusalDetails {
             rule: rule.map(|rule| &*rule.name),
             observed: status.is_none(),
             status,
-            method: self.space.line.method(),
-            path: self.space.line.path(),
+            method: self.space.log_info.method(),
+            path: self.space.log_info.path(),
             request_id,
             ..refusal.event(&self.gate.listener.name, self.peer.address, &keeper)
         };
@@ -175,18 +187,18 @@ impl<'a, S: ClientSide> Client<'a, S> {
         let subject = self.subject(rule.filter(|_| refusal.resource.is_some()));
         self.gate
             .count_kind_of_refusal(subject, rule.map(|rule| rule.index), write, &event);
-        let changes_resource = refusal.is_of_a_write(&self.space.scratch.claims);
+        let changes_resource = refusal.concerns_write(&self.space.scratch.claims);
         admission::report(
             &self.gate.metrics,
             &keeper,
-            &self.space.line.stated,
+            &self.space.log_info.stated,
             changes_resource,
             event,
         );
     }
 
     pub(super) fn log_cut(&self, reason: CutReason) {
-        let line = &self.space.line;
+        let line = &self.space.log_info;
         reason.log_request(
             &self.gate.listener.name,
             self.peer.address,
@@ -197,11 +209,15 @@ impl<'a, S: ClientSide> Client<'a, S> {
 
     /// Gives an answer of the gate's own. `whole` has the facts of a request that has come whole: only then
     /// may another one follow.
-    pub(super) async fn say(&mut self, reply: Reply, whole: Option<Facts>) -> Next {
+    pub(super) async fn send_gate_response(
+        &mut self,
+        reply: GateResponse,
+        whole: Option<RequestFacts>,
+    ) -> AfterRequest {
         let keep = whole.is_some_and(|facts| facts.keep_alive) && !self.gate.phase.is_draining();
         self.space.outbox.clear();
         self.space.outbox.release();
-        self.side.say(reply, keep);
+        self.side.put_gate_response(reply, keep);
         let deadline = Instant::now() + FLUSH_MAX;
         while !self.side.is_empty() {
             match self.side.push() {
@@ -213,16 +229,16 @@ impl<'a, S: ClientSide> Client<'a, S> {
                     });
                     if !ready.await {
                         self.log_cut(CutReason::MessageUnread);
-                        return Next::Reset;
+                        return AfterRequest::Reset;
                     }
                 }
-                Err(_) => return Next::Reset,
+                Err(_) => return AfterRequest::Reset,
             }
         }
         match whole {
-            Some(_) if keep => Next::Request,
-            Some(_) => Next::Close,
-            None => Next::Linger,
+            Some(_) if keep => AfterRequest::Request,
+            Some(_) => AfterRequest::Close,
+            None => AfterRequest::Linger,
         }
     }
 }

@@ -3,24 +3,24 @@
 use memchr::memmem;
 
 use crate::base::field::is_named;
-use crate::decide::rules::{Content, Request, Scratch};
-use crate::observe::Uncompared;
-use crate::protocols::http::Gate;
+use crate::decide::rules::{HttpRuleInput, RequestContent, RuleScratch};
+use crate::observe::UncomparedWrite;
+use crate::protocols::http::HttpGate;
 
 /// Whether this is a write whose token no fence compares. The scratch has its claims.
 #[inline]
 pub(super) fn uncompared(
-    gate: &Gate,
-    request: &Request<'_>,
-    content: Content<'_>,
-    scratch: &Scratch,
-) -> Option<Uncompared> {
+    gate: &HttpGate,
+    request: &HttpRuleInput<'_>,
+    content: RequestContent<'_>,
+    scratch: &RuleScratch,
+) -> Option<UncomparedWrite> {
     let settings = &gate.settings;
     (scratch.claims.is_uncompared() && settings.rules.carries_token(request)).then(|| {
         let examine = || {
             settings
                 .rules
-                .miss(request, |scratch| _ = settings.extract(request, content, scratch))
+                .near_miss(request, |scratch| _ = settings.extract(request, content, scratch))
         };
         gate.decisions(None).warnings.sample(examine)
     })
@@ -28,7 +28,7 @@ pub(super) fn uncompared(
 
 /// Warns if the request is signed for S3, and the listener lacks the key `s3`. `path` is the start of its target.
 #[inline]
-pub(super) fn of_s3(gate: &Gate, request: &Request<'_>, path: &str) {
+pub(super) fn warn_if_signed_for_s3(gate: &HttpGate, request: &HttpRuleInput<'_>, path: &str) {
     if gate.settings.keys.s3.is_some() {
         return;
     }

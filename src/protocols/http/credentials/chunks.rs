@@ -1,12 +1,12 @@
 //! An upload whose chunks the client has signed. These signatures build on the client's keys, so the store
-//! would refuse them. It gets the payload without them: [`Rewriter`] has the two forms.
+//! would refuse them. It gets the payload without them: [`AwsChunkedRewriter`] has the two forms.
 
-use super::head::Head;
-use super::s3::{PAYLOAD_HASH, UNSIGNED, UNSIGNED_CHUNKS, bad};
-use crate::base::Buf;
-use crate::protocols::http::answer::Answer;
-use crate::wire::aws_chunked::{Checksum, Rewriter};
-use crate::wire::http1::{BodyReader, Framing, Piece};
+use super::head::EditableHead;
+use super::s3::{PAYLOAD_HASH, UNSIGNED, UNSIGNED_CHUNKS, bad_request};
+use crate::base::ByteBuf;
+use crate::protocols::http::gate_response::HttpRefusal;
+use crate::wire::aws_chunked::{AwsChunkedRewriter, TrailerChecksum};
+use crate::wire::http1::{BodyFraming, BodyPiece, BodyReader};
 
 const DECODED_LENGTH: &str = "x-amz-decoded-content-length";
 const TRAILER: &str = "x-amz-trailer";
@@ -18,17 +18,17 @@ const INBOX_MAX: usize = 64 * 1024;
 #[derive(Debug)]
 pub(crate) struct SignedChunks {
     /// What the client's side has given. It has no memory between two calls of [`SignedChunks::relay`].
-    inbox: Buf,
+    inbox: ByteBuf,
     /// Takes off the chunks of HTTP, which some clients put around those of S3.
     outer: Option<BodyReader>,
-    rewriter: Rewriter,
-    checksum: Option<Checksum>,
+    rewriter: AwsChunkedRewriter,
+    checksum: Option<TrailerChecksum>,
     holds_head: bool,
 }
 
 impl SignedChunks {
     /// If this head announces signed chunks, it is changed to announce the new body.
-    pub(super) fn of(head: &mut Head<'_>) -> Result<Option<Box<SignedChunks>>, Answer> {
+    pub(super) fn of(head: &mut EditableHead<'_>) -> Result<Option<Box<SignedChunks>>, HttpRefusal> {
         refuse_other_trailers(head)?;
         let has_trailer = match head
             .only(PAYLOAD_HASH)
@@ -41,17 +41,17 @@ impl SignedChunks {
         let length = head
             .only(DECODED_LENGTH)
             .and_then(number)
-            .ok_or_else(|| bad(NO_LENGTH))?;
-        let checksum = head.only(TRAILER).and_then(Checksum::named);
+            .ok_or_else(|| bad_request(NO_LENGTH))?;
+        let checksum = head.only(TRAILER).and_then(TrailerChecksum::named);
         if has_trailer && checksum.is_none() || !has_trailer && head.values(TRAILER).next().is_some() {
-            return Err(bad(WRONG_TRAILER));
+            return Err(bad_request(WRONG_TRAILER));
         }
         let is_chunked = !head.take("transfer-encoding").is_empty();
         let chunks = SignedChunks {
-            inbox: Buf::default(),
+            inbox: ByteBuf::default(),
             // The client's side has limited the trailers already.
-            outer: is_chunked.then(|| BodyReader::new(Framing::Chunked, usize::MAX)),
-            rewriter: Rewriter::new(length, checksum),
+            outer: is_chunked.then(|| BodyReader::new(BodyFraming::Chunked, usize::MAX)),
+            rewriter: AwsChunkedRewriter::new(length, checksum),
             checksum,
             holds_head: length == 0,
         };
@@ -59,7 +59,7 @@ impl SignedChunks {
         Ok(Some(Box::new(chunks)))
     }
 
-    fn announce(&self, head: &mut Head<'_>) {
+    fn announce(&self, head: &mut EditableHead<'_>) {
         head.set("Content-Length", self.rewriter.new_length().to_string());
         if self.holds_head {
             head.take("expect");
@@ -83,7 +83,7 @@ impl SignedChunks {
 
     /// The name of the trailer that goes on to the store.
     pub(crate) fn trailer(&self) -> Option<&'static str> {
-        self.checksum.map(Checksum::name)
+        self.checksum.map(TrailerChecksum::name)
     }
 
     /// Whether the head must not leave yet. An empty object has no last byte that could be held back, so its
@@ -96,10 +96,10 @@ impl SignedChunks {
     /// part into the outbox.
     pub(crate) fn relay<T>(
         &mut self,
-        outbox: &mut Buf,
+        outbox: &mut ByteBuf,
         buffer_max: usize,
-        read: impl FnOnce(&mut Buf) -> Result<T, Answer>,
-    ) -> Result<T, Answer> {
+        read: impl FnOnce(&mut ByteBuf) -> Result<T, HttpRefusal>,
+    ) -> Result<T, HttpRefusal> {
         let buffer_max = buffer_max.min(INBOX_MAX);
         self.inbox.take_spare_up_to(buffer_max);
         let result = read(&mut self.inbox)?;
@@ -113,13 +113,13 @@ impl SignedChunks {
     }
 
     /// The client's body has ended. Adds the end of the new body to the outbox.
-    pub(crate) fn finish(&mut self, outbox: &mut Buf) -> Result<(), Answer> {
+    pub(crate) fn finish(&mut self, outbox: &mut ByteBuf) -> Result<(), HttpRefusal> {
         self.rewriter.finish(outbox.end()).map_err(malformed)?;
         self.holds_head = false;
         Ok(())
     }
 
-    fn rewrite(&mut self, out: &mut Vec<u8>) -> Result<(), Answer> {
+    fn rewrite(&mut self, out: &mut Vec<u8>) -> Result<(), HttpRefusal> {
         let Some(outer) = &mut self.outer else {
             self.rewriter.feed(self.inbox.filled(), out).map_err(malformed)?;
             self.inbox.clear();
@@ -127,13 +127,13 @@ impl SignedChunks {
         };
         loop {
             match outer.next(self.inbox.filled()).map_err(malformed)? {
-                Piece::Data { skip, len } => {
+                BodyPiece::Data { skip, len } => {
                     let part = &self.inbox.filled()[skip..skip + len];
                     self.rewriter.feed(part, out).map_err(malformed)?;
                     self.inbox.consume(skip + len);
                 }
                 // The trailers of HTTP are dropped: a body with a length can't have any.
-                Piece::NeedMore { skip } | Piece::End { consumed: skip, .. } => {
+                BodyPiece::NeedMore { skip } | BodyPiece::End { consumed: skip, .. } => {
                     self.inbox.consume(skip);
                     return Ok(());
                 }
@@ -144,7 +144,7 @@ impl SignedChunks {
 
 /// A store takes the trailers that the head announces for fields of the request. The gate doesn't read
 /// unsigned chunks, so this is its only look at their trailers.
-fn refuse_other_trailers(head: &Head<'_>) -> Result<(), Answer> {
+fn refuse_other_trailers(head: &EditableHead<'_>) -> Result<(), HttpRefusal> {
     let mut names = head
         .values(TRAILER)
         .flat_map(|value| value.split(|byte| *byte == b','));
@@ -154,7 +154,7 @@ fn refuse_other_trailers(head: &Head<'_>) -> Result<(), Answer> {
             .starts_with(b"x-amz-checksum-")
     }) {
         true => Ok(()),
-        false => Err(bad(
+        false => Err(bad_request(
             "x-amz-trailer may only name a checksum; send other fields as headers",
         )),
     }
@@ -166,8 +166,8 @@ fn number(text: &[u8]) -> Option<u64> {
     std::str::from_utf8(text).ok()?.parse().ok().filter(|_| is_plain)
 }
 
-fn malformed(error: impl std::fmt::Display) -> Answer {
-    bad(&format!("the aws-chunked body is malformed: {error}"))
+fn malformed(error: impl std::fmt::Display) -> HttpRefusal {
+    bad_request(&format!("the aws-chunked body is malformed: {error}"))
 }
 
 const NO_LENGTH: &str = "signed chunks need one x-amz-decoded-content-length with the length of the object";

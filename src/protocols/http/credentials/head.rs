@@ -6,7 +6,7 @@ use crate::base::percent;
 use crate::wire::http1::{find_head_end, trailer_fields};
 
 /// A head in parts that can be changed.
-pub struct Head<'a> {
+pub struct EditableHead<'a> {
     pub method: &'a str,
     pub path: Cow<'a, str>,
     /// The parts of the query, as the client wrote them.
@@ -14,9 +14,9 @@ pub struct Head<'a> {
     pub fields: Vec<(&'a str, Cow<'a, [u8]>)>,
 }
 
-impl<'a> Head<'a> {
+impl<'a> EditableHead<'a> {
     /// Reads a head that the gate itself has written. Also returns the bytes behind it.
-    pub fn read(request: &'a [u8]) -> (Head<'a>, &'a [u8]) {
+    pub fn read(request: &'a [u8]) -> (EditableHead<'a>, &'a [u8]) {
         const CHECKED: &str = "the gate has written this head from a request that it has parsed";
         let (head, body) = request.split_at(find_head_end(request, 0).expect(CHECKED));
         let (line, lines) = head.split_at(memchr::memchr(b'\n', head).expect(CHECKED));
@@ -28,7 +28,7 @@ impl<'a> Head<'a> {
         };
         let fields = trailer_fields(lines).filter(|(name, _)| !is_credential_field(name));
         let fields = fields.map(|(name, value)| (name, value.into())).collect();
-        let mut head = Head {
+        let mut head = EditableHead {
             method,
             path: path.into(),
             parameters,
@@ -85,7 +85,7 @@ impl<'a> Head<'a> {
     }
 
     /// The head, with `body` behind it.
-    pub fn written(&self, body: &[u8]) -> Vec<u8> {
+    pub fn to_bytes(&self, body: &[u8]) -> Vec<u8> {
         let mut out = format!("{} {}{} HTTP/1.1\r\n", self.method, self.path, self.query()).into_bytes();
         for (name, value) in &self.fields {
             for part in [name.as_bytes(), b": ", &value[..], b"\r\n"] {

@@ -9,25 +9,26 @@ use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 
-use super::Login;
-use super::s3::{Keys, Signer};
+use super::UpstreamAuth;
+use super::s3::{S3KeySource, S3Signer};
 use crate::base::Secret;
-use crate::clients::aws::{Role, Source};
+use crate::clients::aws::{AwsRole, RoleSource};
 use crate::config::{
-    AllowKeys, CommandWord, Credentials, File, Form, List, Optional, Reader, Section, WebIdentityKeys,
+    AllowKeys, CommandWord, ConfigReader, ConfigSection, File, List, Optional, ScalarForm,
+    UpstreamCredentials, WebIdentityKeys,
 };
-use crate::decide::rules::Allow;
+use crate::decide::rules::ClientAllowlist;
 use crate::{scalars, section};
 
 section! {
     /// How the gate logs in to the store.
-    pub struct CredentialKeys = "credentials" => Credentials<Login> {
+    pub struct HttpCredentialKeys = "credentials" => UpstreamCredentials<UpstreamAuth> {
         /// HTTP Basic authentication.
-        basic: Optional<BasicKeys>,
+        basic: Optional<BasicAuthKeys>,
         /// A bearer token.
-        bearer: Optional<BearerKeys>,
+        bearer: Optional<BearerAuthKeys>,
         /// Keys for S3. fencegate signs each request with them (Signature Version 4).
-        s3: Optional<S3Keys>,
+        s3: Optional<S3CredentialKeys>,
         /// The clients that may use this listener at all, with or without a token. It is required, unless the
         /// listener is on a loopback address, or has clients, allow or tls.client_ca_file.
         allow: Optional<AllowKeys>,
@@ -36,7 +37,7 @@ section! {
 
 section! {
     /// HTTP Basic authentication.
-    pub struct BasicKeys = "basic" {
+    pub struct BasicAuthKeys = "basic" {
         /// The user's name.
         username: UserName => "gate",
         /// The file with the user's password.
@@ -46,7 +47,7 @@ section! {
 
 section! {
     /// A bearer token.
-    pub struct BearerKeys = "bearer" {
+    pub struct BearerAuthKeys = "bearer" {
         /// The file with the bearer token.
         token_file: File => "/run/secrets/store",
     }
@@ -54,7 +55,7 @@ section! {
 
 section! {
     /// Keys for S3.
-    pub struct S3Keys = "s3" {
+    pub struct S3CredentialKeys = "s3" {
         /// The file with the access key ID. It is required, unless web_identity or credential_process gives the keys.
         access_key_file: Optional<File> => "/run/secrets/access-key",
         /// The file with the secret access key. It is required with access_key_file.
@@ -76,13 +77,13 @@ section! {
 
 scalars! {
     /// A user's name in HTTP Basic authentication.
-    UserName(String): "a user's name", "names", Form::Text, user_name;
+    UserName(String): "a user's name", "names", ScalarForm::Text, user_name;
     /// The name of a region or a host.
-    PlainName(String): "a name", "names", Form::Text, plain_name;
+    PlainName(String): "a name", "names", ScalarForm::Text, plain_name;
 }
 
-impl CredentialKeys {
-    fn check(self, reader: &mut Reader) -> Option<Credentials<Login>> {
+impl HttpCredentialKeys {
+    fn check(self, reader: &mut ConfigReader) -> Option<UpstreamCredentials<UpstreamAuth>> {
         match (self.basic, self.bearer, self.s3) {
             (Some(keys), None, None) => keys.load(reader, self.allow),
             (None, Some(keys), None) => keys.load(reader, self.allow),
@@ -96,28 +97,43 @@ impl CredentialKeys {
     }
 }
 
-impl BasicKeys {
-    fn load(self, reader: &mut Reader, allow: Option<Allow>) -> Option<Credentials<Login>> {
+impl BasicAuthKeys {
+    fn load(
+        self,
+        reader: &mut ConfigReader,
+        allow: Option<ClientAllowlist>,
+    ) -> Option<UpstreamCredentials<UpstreamAuth>> {
         let files = [("password_file", Some(self.password_file))];
-        Credentials::load(reader, &self.places, files, allow, move |files| {
+        UpstreamCredentials::load(reader, &self.places, files, allow, move |files| {
             let pair = format!("{}:{}", self.username, files.secret("password_file")?.reveal());
             let encoded = Secret::of_file(BASE64_STANDARD.encode(pair).as_bytes());
-            Ok(Login::Fixed("Basic", encoded.expect("base64 is visible ASCII")))
+            Ok(UpstreamAuth::Fixed(
+                "Basic",
+                encoded.expect("base64 is visible ASCII"),
+            ))
         })
     }
 }
 
-impl BearerKeys {
-    fn load(self, reader: &mut Reader, allow: Option<Allow>) -> Option<Credentials<Login>> {
+impl BearerAuthKeys {
+    fn load(
+        self,
+        reader: &mut ConfigReader,
+        allow: Option<ClientAllowlist>,
+    ) -> Option<UpstreamCredentials<UpstreamAuth>> {
         let files = [("token_file", Some(self.token_file))];
-        Credentials::load(reader, &self.places, files, allow, |files| {
-            Ok(Login::Fixed("Bearer", files.secret("token_file")?))
+        UpstreamCredentials::load(reader, &self.places, files, allow, |files| {
+            Ok(UpstreamAuth::Fixed("Bearer", files.secret("token_file")?))
         })
     }
 }
 
-impl S3Keys {
-    fn load(mut self, reader: &mut Reader, allow: Option<Allow>) -> Option<Credentials<Login>> {
+impl S3CredentialKeys {
+    fn load(
+        mut self,
+        reader: &mut ConfigReader,
+        allow: Option<ClientAllowlist>,
+    ) -> Option<UpstreamCredentials<UpstreamAuth>> {
         let has_files = self
             .places
             .first_of(&["access_key_file", "secret_key_file", "session_token_file"]);
@@ -128,7 +144,7 @@ impl S3Keys {
         ) {
             (_, None, None) => return self.load_files(reader, allow),
             (None, Some(source), None) => source,
-            (None, None, Some(words)) => Source::Process(words),
+            (None, None, Some(words)) => RoleSource::Process(words),
             _ => {
                 let name = self.places.name();
                 let message = format!(
@@ -138,21 +154,25 @@ impl S3Keys {
                 return None;
             }
         };
-        let login = Login::S3(Signer {
-            keys: Keys::Role(Arc::new(Role::new(source))),
+        let login = UpstreamAuth::S3(S3Signer {
+            keys: S3KeySource::Role(Arc::new(AwsRole::new(source))),
             region: self.region,
             host: self.host,
         });
-        Credentials::load(reader, &self.places, [], allow, move |_| Ok(login.clone()))
+        UpstreamCredentials::load(reader, &self.places, [], allow, move |_| Ok(login.clone()))
     }
 
-    fn load_files(self, reader: &mut Reader, allow: Option<Allow>) -> Option<Credentials<Login>> {
+    fn load_files(
+        self,
+        reader: &mut ConfigReader,
+        allow: Option<ClientAllowlist>,
+    ) -> Option<UpstreamCredentials<UpstreamAuth>> {
         if self.access_key_file.is_none() || self.secret_key_file.is_none() {
             for name in ["access_key_file", "secret_key_file"]
                 .into_iter()
                 .filter(|name| !self.places.has(name))
             {
-                reader.lacks(&self.places, &S3Keys::keys(), name);
+                reader.lacks(&self.places, &S3CredentialKeys::keys(), name);
             }
             return None;
         }
@@ -161,7 +181,7 @@ impl S3Keys {
             ("secret_key_file", self.secret_key_file),
             ("session_token_file", self.session_token_file),
         ];
-        Credentials::load(reader, &self.places, files, allow, move |files| {
+        UpstreamCredentials::load(reader, &self.places, files, allow, move |files| {
             let keys = aws_credential_types::Credentials::new(
                 files.secret("access_key_file")?.reveal(),
                 files.password("secret_key_file")?.reveal(),
@@ -171,8 +191,8 @@ impl S3Keys {
                 None,
                 "fencegate",
             );
-            Ok(Login::S3(Signer {
-                keys: Keys::Fixed(keys),
+            Ok(UpstreamAuth::S3(S3Signer {
+                keys: S3KeySource::Fixed(keys),
                 region: self.region.clone(),
                 host: self.host.clone(),
             }))

@@ -4,14 +4,14 @@
 
 /// How far the XML of an error has been read.
 #[derive(Debug, Default)]
-pub struct Mask {
-    place: Place,
+pub struct S3ErrorMask {
+    position: XmlPosition,
     /// The start of the last tag.
     tag: Vec<u8>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-enum Place {
+enum XmlPosition {
     #[default]
     Start,
     Tag,
@@ -34,9 +34,9 @@ const SHOWN: &[&[u8]] = &[
 /// Longer than each of [`SHOWN`].
 const TAG_BYTES_MAX: usize = 16;
 
-impl Mask {
+impl S3ErrorMask {
     /// `None` if an answer with this status doesn't repeat the request.
-    pub(crate) fn for_status(status: u16) -> Option<Box<Mask>> {
+    pub(crate) fn for_status(status: u16) -> Option<Box<S3ErrorMask>> {
         matches!(status, 400 | 401 | 403).then(Box::default)
     }
 
@@ -49,19 +49,21 @@ impl Mask {
     }
 
     fn shows(&mut self, byte: u8) -> bool {
-        match (self.place, byte) {
-            (Place::Tag, b'>') if SHOWN.contains(&&self.tag[..]) => self.place = Place::ShownText,
-            (Place::Tag, b'>') => self.place = Place::HiddenText,
-            (Place::Tag, _) if self.tag.len() < TAG_BYTES_MAX => self.tag.push(byte),
-            (Place::Start | Place::ShownText | Place::HiddenText, b'<') => {
-                self.tag.clear();
-                self.place = Place::Tag;
+        match (self.position, byte) {
+            (XmlPosition::Tag, b'>') if SHOWN.contains(&&self.tag[..]) => {
+                self.position = XmlPosition::ShownText
             }
-            (Place::Tag | Place::ShownText, _) => {}
-            (Place::Start | Place::HiddenText, _) if byte.is_ascii_whitespace() => {}
-            (Place::HiddenText, _) => return false,
-            (Place::Start | Place::NoXml, _) => {
-                self.place = Place::NoXml;
+            (XmlPosition::Tag, b'>') => self.position = XmlPosition::HiddenText,
+            (XmlPosition::Tag, _) if self.tag.len() < TAG_BYTES_MAX => self.tag.push(byte),
+            (XmlPosition::Start | XmlPosition::ShownText | XmlPosition::HiddenText, b'<') => {
+                self.tag.clear();
+                self.position = XmlPosition::Tag;
+            }
+            (XmlPosition::Tag | XmlPosition::ShownText, _) => {}
+            (XmlPosition::Start | XmlPosition::HiddenText, _) if byte.is_ascii_whitespace() => {}
+            (XmlPosition::HiddenText, _) => return false,
+            (XmlPosition::Start | XmlPosition::NoXml, _) => {
+                self.position = XmlPosition::NoXml;
                 return false;
             }
         }

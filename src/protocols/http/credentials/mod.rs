@@ -14,26 +14,26 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 pub(crate) use self::chunks::SignedChunks;
-use self::head::Head;
+use self::head::EditableHead;
 pub use self::head::is_credential_field;
-pub use self::keys::CredentialKeys;
-pub use self::mask::Mask;
-use self::s3::{Keys, Signer};
-use super::answer::Answer;
-use crate::base::{Buf, Reason, Secret};
-use crate::clients::aws::Role;
+pub use self::keys::HttpCredentialKeys;
+pub use self::mask::S3ErrorMask;
+use self::s3::{S3KeySource, S3Signer};
+use super::gate_response::HttpRefusal;
+use crate::base::{ByteBuf, Reason, Secret};
+use crate::clients::aws::AwsRole;
 use crate::report::is_copied_user;
 
 /// How the gate logs in to the backend.
 #[derive(Clone)]
-pub enum Login {
+pub enum UpstreamAuth {
     /// Each request has the same Authorization field: this scheme, and this secret.
     Fixed(&'static str, Secret),
     /// Each request is signed.
-    S3(Signer),
+    S3(S3Signer),
 }
 
-impl Login {
+impl UpstreamAuth {
     /// Checks that the request in the outbox may get the credentials. This comes before its tokens are
     /// compared, because a refused request must not raise a mark.
     ///
@@ -45,18 +45,20 @@ impl Login {
     /// The request can't be signed, or must not be.
     pub(crate) fn check(
         &self,
-        outbox: &mut Buf,
+        outbox: &mut ByteBuf,
         host_bucket: Option<&str>,
-    ) -> Result<Option<Box<SignedChunks>>, Answer> {
-        let (mut head, body) = Head::read(outbox.filled());
+    ) -> Result<Option<Box<SignedChunks>>, HttpRefusal> {
+        let (mut head, body) = EditableHead::read(outbox.filled());
         if head.method.eq_ignore_ascii_case("TRACK") || head.has_parameter(&["_method"]) {
             let detail = "TRACK and the parameter _method could make the store show the gate's credentials";
-            return Err(Answer::new(Reason::NotAllowed, detail));
+            return Err(HttpRefusal::new(Reason::NotAllowed, detail));
         }
-        let Login::S3(signer) = self else { return Ok(None) };
-        let has_moved = signer.keep_bucket(&mut head, host_bucket);
+        let UpstreamAuth::S3(signer) = self else {
+            return Ok(None);
+        };
+        let has_moved = signer.move_bucket_to_path(&mut head, host_bucket);
         let chunks = SignedChunks::of(&mut head)?;
-        let changed = (has_moved || chunks.is_some()).then(|| head.written(body));
+        let changed = (has_moved || chunks.is_some()).then(|| head.to_bytes(body));
         signer.prepare(&mut head)?;
         if let Some(request) = changed {
             replace(outbox, &request);
@@ -69,69 +71,69 @@ impl Login {
     ///
     /// # Errors
     /// The request can't be signed.
-    pub fn authorize(&self, outbox: &mut Buf) -> Result<(), Answer> {
-        let (mut head, body) = Head::read(outbox.filled());
+    pub fn authorize(&self, outbox: &mut ByteBuf) -> Result<(), HttpRefusal> {
+        let (mut head, body) = EditableHead::read(outbox.filled());
         match self {
-            Login::Fixed(scheme, secret) => {
+            UpstreamAuth::Fixed(scheme, secret) => {
                 head.set("Authorization", format!("{scheme} {}", secret.reveal()))
             }
-            Login::S3(signer) => signer.sign(&mut head, SystemTime::now())?,
+            UpstreamAuth::S3(signer) => signer.sign(&mut head, SystemTime::now())?,
         }
-        let request = head.written(body);
+        let request = head.to_bytes(body);
         replace(outbox, &request);
         Ok(())
     }
 
-    pub(super) fn role(&self) -> Option<Arc<Role>> {
+    pub(super) fn role(&self) -> Option<Arc<AwsRole>> {
         match self {
-            Login::S3(Signer {
-                keys: Keys::Role(role),
+            UpstreamAuth::S3(S3Signer {
+                keys: S3KeySource::Role(role),
                 ..
             }) => Some(Arc::clone(role)),
-            Login::S3(_) | Login::Fixed(..) => None,
+            UpstreamAuth::S3(_) | UpstreamAuth::Fixed(..) => None,
         }
     }
 
     pub(super) fn is_copied_user(&self) -> bool {
         match self {
-            Login::S3(Signer {
-                keys: Keys::Fixed(keys),
+            UpstreamAuth::S3(S3Signer {
+                keys: S3KeySource::Fixed(keys),
                 ..
             }) => is_copied_user(keys.access_key_id()),
-            Login::S3(_) | Login::Fixed(..) => false,
+            UpstreamAuth::S3(_) | UpstreamAuth::Fixed(..) => false,
         }
     }
 
     /// The mask for the body of an answer with this status, if the body could show the credentials.
     #[must_use]
-    pub fn mask(&self, status: u16) -> Option<Box<Mask>> {
-        Mask::for_status(status).filter(|_| matches!(self, Login::S3(_)))
+    pub fn mask(&self, status: u16) -> Option<Box<S3ErrorMask>> {
+        S3ErrorMask::for_status(status).filter(|_| matches!(self, UpstreamAuth::S3(_)))
     }
 }
 
-fn replace(outbox: &mut Buf, request: &[u8]) {
+fn replace(outbox: &mut ByteBuf, request: &[u8]) {
     outbox.clear();
     outbox.end().extend_from_slice(request);
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Buf, Keys, Login, Signer};
+    use super::{ByteBuf, S3KeySource, S3Signer, UpstreamAuth};
 
     /// The request after a check and two tries to send it.
     fn sent(request: &str, host: Option<&str>, host_bucket: Option<&str>) -> String {
-        let login = Login::S3(Signer {
-            keys: Keys::Fixed(aws_credential_types::Credentials::new(
+        let login = UpstreamAuth::S3(S3Signer {
+            keys: S3KeySource::Fixed(aws_credential_types::Credentials::new(
                 "id", "secret", None, None, "test",
             )),
             region: "us-east-1".into(),
             host: host.map(str::to_owned),
         });
-        let mut outbox = Buf::default();
+        let mut outbox = ByteBuf::default();
         outbox.end().extend_from_slice(request.as_bytes());
         if let Some(mut chunks) = login.check(&mut outbox, host_bucket).unwrap() {
             let body = b"2;chunk-signature=5e\r\nab\r\n0;chunk-signature=5e\r\n\r\n";
-            let read = |inbox: &mut Buf| {
+            let read = |inbox: &mut ByteBuf| {
                 inbox.end().extend_from_slice(body);
                 Ok(())
             };

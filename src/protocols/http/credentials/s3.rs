@@ -11,42 +11,42 @@ use aws_sigv4::http_request::{
 };
 use aws_sigv4::sign::v4::SigningParams;
 
-use super::head::Head;
+use super::head::EditableHead;
 use crate::base::{Reason, percent};
-use crate::clients::aws::{NoKeys, Role};
-use crate::protocols::http::answer::Answer;
+use crate::clients::aws::{AwsRole, NoKeysError};
+use crate::protocols::http::gate_response::HttpRefusal;
 
 /// The gate's keys for one store.
 #[derive(Clone)]
-pub struct Signer {
-    pub(super) keys: Keys,
+pub struct S3Signer {
+    pub(super) keys: S3KeySource,
     pub(super) region: String,
     /// Replaces the client's Host field.
     pub(super) host: Option<String>,
 }
 
 #[derive(Clone)]
-pub(super) enum Keys {
+pub(super) enum S3KeySource {
     Fixed(aws_credential_types::Credentials),
-    Role(Arc<Role>),
+    Role(Arc<AwsRole>),
 }
 
 /// The reason says that nothing was sent, and the status that the client should try again.
-impl From<NoKeys> for Answer {
-    fn from(why: NoKeys) -> Answer {
-        Answer {
+impl From<NoKeysError> for HttpRefusal {
+    fn from(why: NoKeysError) -> HttpRefusal {
+        HttpRefusal {
             status: Some(503),
-            ..Answer::new(Reason::UpstreamUnreachable, why.to_string())
+            ..HttpRefusal::new(Reason::UpstreamUnreachable, why.to_string())
         }
     }
 }
 
-impl Signer {
+impl S3Signer {
     /// Adds the signature and its fields.
-    pub(super) fn sign(&self, head: &mut Head<'_>, now: SystemTime) -> Result<(), Answer> {
+    pub(super) fn sign(&self, head: &mut EditableHead<'_>, now: SystemTime) -> Result<(), HttpRefusal> {
         let identity = match &self.keys {
-            Keys::Fixed(keys) => keys.clone().into(),
-            Keys::Role(role) => role.keys(now)?.into(),
+            S3KeySource::Fixed(keys) => keys.clone().into(),
+            S3KeySource::Role(role) => role.keys(now)?.into(),
         };
         let params = SigningParams::builder()
             .identity(&identity)
@@ -58,7 +58,7 @@ impl Signer {
         let request = self.prepare(head)?;
         // The signer's log would show the signed fields, and a client's encryption key can be among them.
         let signed = tracing::dispatcher::with_default(&tracing::Dispatch::none(), || sign(request, &params));
-        let signed = signed.map_err(|_| bad(UNSIGNABLE))?;
+        let signed = signed.map_err(|_| bad_request(UNSIGNABLE))?;
         let (fields, _no_query) = signed.into_parts().0.into_parts();
         for field in fields {
             head.set(field.name(), field.value());
@@ -68,7 +68,7 @@ impl Signer {
 
     /// Moves the bucket from the client's Host field into the path, if the store won't get that field. True if
     /// the head has changed.
-    pub(super) fn keep_bucket(&self, head: &mut Head<'_>, host_bucket: Option<&str>) -> bool {
+    pub(super) fn move_bucket_to_path(&self, head: &mut EditableHead<'_>, host_bucket: Option<&str>) -> bool {
         let (Some(_), Some(bucket)) = (&self.host, host_bucket) else {
             return false;
         };
@@ -77,8 +77,13 @@ impl Signer {
     }
 
     /// Removes the rest of the client's signature. Returns the parts that the gate's signature covers.
-    pub(super) fn prepare<'h>(&self, head: &'h mut Head<'_>) -> Result<SignableRequest<'h>, Answer> {
-        head.path = canonical(&head.path).ok_or_else(|| bad(UNSIGNABLE))?.into();
+    pub(super) fn prepare<'h>(
+        &self,
+        head: &'h mut EditableHead<'_>,
+    ) -> Result<SignableRequest<'h>, HttpRefusal> {
+        head.path = canonical(&head.path)
+            .ok_or_else(|| bad_request(UNSIGNABLE))?
+            .into();
         // A store decodes the whole path before it checks the signature.
         let path = head.path.replace("%2F", "/");
         refuse_other_services(head, &path)?;
@@ -92,11 +97,14 @@ impl Signer {
         }
         let mut fields = Vec::new();
         for (name, value) in head.fields.iter().filter(|(name, _)| is_signed(name)) {
-            fields.push((*name, std::str::from_utf8(value).map_err(|_| bad(UNSIGNABLE))?));
+            fields.push((
+                *name,
+                std::str::from_utf8(value).map_err(|_| bad_request(UNSIGNABLE))?,
+            ));
         }
         // The signer takes the host from the Host field, and not from this URL.
         let url = format!("http://store{path}{}", head.query());
-        SignableRequest::new(head.method, url, fields.into_iter(), body).map_err(|_| bad(UNSIGNABLE))
+        SignableRequest::new(head.method, url, fields.into_iter(), body).map_err(|_| bad_request(UNSIGNABLE))
     }
 }
 
@@ -123,22 +131,22 @@ fn is_signed(name: &str) -> bool {
     name.starts_with("x-amz-") || matches!(&*name, "host" | "content-md5" | "content-type")
 }
 
-fn take_body_hash(head: &mut Head<'_>) -> Result<String, Answer> {
+fn take_body_hash(head: &mut EditableHead<'_>) -> Result<String, HttpRefusal> {
     let hash = match &head.take(PAYLOAD_HASH)[..] {
         [] => UNSIGNED.to_owned(),
         [hash] => String::from_utf8_lossy(hash).into_owned(),
-        _ => return Err(bad(WRONG_HASH)),
+        _ => return Err(bad_request(WRONG_HASH)),
     };
     match &*hash {
         UNSIGNED | UNSIGNED_CHUNKS => Ok(hash),
         _ if hash.len() == 64 && hash.bytes().all(|byte| byte.is_ascii_hexdigit()) => Ok(hash),
-        _ => Err(bad(WRONG_HASH)),
+        _ => Err(bad_request(WRONG_HASH)),
     }
 }
 
 /// Some stores hand out keys at their S3 address: by STS, by `CreateSession`, or by an admin API. A form
 /// is either a request to STS, or an upload with the client's signature in its body.
-fn refuse_other_services(head: &Head<'_>, path: &str) -> Result<(), Answer> {
+fn refuse_other_services(head: &EditableHead<'_>, path: &str) -> Result<(), HttpRefusal> {
     let has_form_type = |(name, value): &(&str, Cow<'_, [u8]>)| {
         name.eq_ignore_ascii_case("content-type")
             && value.to_ascii_lowercase().starts_with(b"application/x-www-form")
@@ -156,13 +164,13 @@ fn refuse_other_services(head: &Head<'_>, path: &str) -> Result<(), Answer> {
         || head.has_parameter(&["action", "session"])
     {
         let detail = "the gate does not sign forms, requests for keys, or requests to the store's admin API";
-        return Err(Answer::new(Reason::NotAllowed, detail));
+        return Err(HttpRefusal::new(Reason::NotAllowed, detail));
     }
     Ok(())
 }
 
-pub(super) fn bad(detail: &str) -> Answer {
-    Answer::new(Reason::BadRequest, detail)
+pub(super) fn bad_request(detail: &str) -> HttpRefusal {
+    HttpRefusal::new(Reason::BadRequest, detail)
 }
 
 pub(super) const PAYLOAD_HASH: &str = "x-amz-content-sha256";

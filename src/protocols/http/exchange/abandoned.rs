@@ -4,10 +4,10 @@
 use std::time::Instant;
 
 use super::super::side::ClientSide;
-use super::Exchange;
+use super::HttpExchange;
 use crate::observe::paced;
 
-impl<S: ClientSide> Exchange<'_, '_, S> {
+impl<S: ClientSide> HttpExchange<'_, '_, S> {
     /// Whether new holders wait for this answer, and its client was still there at the last look.
     pub(super) fn may_be_abandoned(&self) -> bool {
         self.is_sent
@@ -20,14 +20,14 @@ impl<S: ClientSide> Exchange<'_, '_, S> {
 
     /// Names the write in the log and for `fences show`, if its client has left.
     #[cold]
-    pub(super) fn look_for_client(&mut self) {
+    pub(super) fn report_if_abandoned(&mut self) {
         self.client_seen_at = Instant::now();
         if !self.client_gone && !self.side.has_ended() {
             return;
         }
-        let (about, listener) = (&self.about, &*self.gate.listener.name);
-        let (method, path) = (about.line.method(), about.line.path());
-        let cure = match self.gate.settings.keys.s3 {
+        let (about, listener) = (&self.request, &*self.gate.listener.name);
+        let (method, path) = (about.log_info.method(), about.log_info.path());
+        let hint = match self.gate.settings.keys.s3 {
             Some(_) => END_IT.to_owned(),
             None => format!(
                 "{END_IT}. If it changes no data, a rule with action: pass spares holders the next one"
@@ -42,10 +42,10 @@ impl<S: ClientSide> Exchange<'_, '_, S> {
             resource = resources.first().map(String::as_str),
             method,
             path,
-            "the client of a write has left, and new holders wait until its answer ends: {cure}"
+            "the client of a write has left, and new holders wait until its answer ends: {hint}"
         );
         let description = format!(
-            "the answer to {} {} at the listener {listener}, whose client has left: {cure}",
+            "the answer to {} {} at the listener {listener}, whose client has left: {hint}",
             method.unwrap_or_default(),
             path.unwrap_or_default()
         );

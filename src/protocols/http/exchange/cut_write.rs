@@ -6,20 +6,20 @@ use std::future::poll_fn;
 use std::io;
 use std::task::Poll;
 
-use super::super::Gate;
-use super::down::ANSWER_HEAD_MAX;
+use super::super::HttpGate;
+use super::response::RESPONSE_HEAD_MAX;
 use crate::base::Reason;
-use crate::gate::upstream::Conn;
+use crate::gate::upstream::UpstreamConn;
 use crate::marks::keeper::Flight;
 use crate::wire::http1::{
-    BodyReader, Framing, HeaderStorage, Piece, ResponseError, find_head_end, parse_response,
+    BodyFraming, BodyPiece, BodyReader, HeaderStorage, ResponseError, find_head_end, parse_response,
     repair_response_head,
 };
 
 /// Such a write. If it is dropped, its connection is reset, and then its doubt begins.
 #[derive(Debug)]
 pub(crate) struct CutWrite<'k> {
-    pub(super) conn: Conn,
+    pub(super) conn: UpstreamConn,
     pub(super) flight: Flight<'k>,
 }
 
@@ -28,17 +28,17 @@ impl<'k> CutWrite<'k> {
     ///
     /// # Errors
     /// The flight that is in doubt, and why. Its connection has been reset.
-    pub(crate) async fn settle(mut self, gate: &Gate) -> Result<(), (Flight<'k>, Reason)> {
+    pub(crate) async fn settle(mut self, gate: &HttpGate) -> Result<(), (Flight<'k>, Reason)> {
         let upstream = &gate.settings.keys.upstream;
-        let mut lapse = self.flight.lapse_waiter();
-        let lapsed = poll_fn(|cx| {
-            lapse
+        let mut expiry = self.flight.expiry_waiter();
+        let expired = poll_fn(|cx| {
+            expiry
                 .as_mut()
-                .map_or(Poll::Pending, |lapse| lapse.poll_lapsed(cx))
+                .map_or(Poll::Pending, |expiry| expiry.poll_expired(cx))
         });
         let reason = tokio::select! {
             biased;
-            () = lapsed => Reason::NotOwner,
+            () = expired => Reason::NotOwner,
             () = tokio::time::sleep(upstream.response_timeout) => Reason::UpstreamTimeout,
             status = self.last_status() => match status {
                 Ok(status) if status.is_none_or(|status| !upstream.in_doubt_statuses.contains(&status)) => {
@@ -58,12 +58,12 @@ impl<'k> CutWrite<'k> {
         let Some((status, framing)) = self.final_head().await? else {
             return Ok(None);
         };
-        let mut body = BodyReader::lenient(framing, ANSWER_HEAD_MAX);
+        let mut body = BodyReader::lenient(framing, RESPONSE_HEAD_MAX);
         loop {
             match body.next(self.conn.inbox.filled()).map_err(io::Error::other)? {
-                Piece::End { .. } => return Ok(Some(status)),
-                Piece::Data { skip, len } => self.conn.inbox.consume(skip + len),
-                Piece::NeedMore { skip } => {
+                BodyPiece::End { .. } => return Ok(Some(status)),
+                BodyPiece::Data { skip, len } => self.conn.inbox.consume(skip + len),
+                BodyPiece::NeedMore { skip } => {
                     self.conn.inbox.consume(skip);
                     if !self.read_more().await? {
                         body.finish().map_err(io::Error::other)?;
@@ -73,8 +73,8 @@ impl<'k> CutWrite<'k> {
         }
     }
 
-    async fn final_head(&mut self) -> io::Result<Option<(u16, Framing)>> {
-        while self.conn.inbox.len() <= ANSWER_HEAD_MAX {
+    async fn final_head(&mut self) -> io::Result<Option<(u16, BodyFraming)>> {
+        while self.conn.inbox.len() <= RESPONSE_HEAD_MAX {
             let inbox = &mut self.conn.inbox;
             let Some(end) = find_head_end(inbox.filled(), 0) else {
                 match self.read_more().await? {
@@ -107,7 +107,7 @@ impl<'k> CutWrite<'k> {
 }
 
 /// The status and the framing of an answer. `None` if it is an interim answer.
-fn read_final(head: &[u8]) -> Result<Option<(u16, Framing)>, ResponseError> {
+fn read_final(head: &[u8]) -> Result<Option<(u16, BodyFraming)>, ResponseError> {
     let mut storage = HeaderStorage::new();
     let head = parse_response(head, "PUT", &mut storage)?;
     Ok((!head.is_interim()).then_some((head.status, head.framing)))

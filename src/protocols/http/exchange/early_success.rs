@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use memchr::memmem;
 
-use super::super::body_end::Payload;
+use super::super::body_end::PayloadEncoding;
 use super::super::side::ClientSide;
-use super::{Exchange, Failure, Progress};
-use crate::wire::http1::{BodyReader, Framing, Piece};
+use super::{ExchangeError, HttpExchange, ResponseState};
+use crate::wire::http1::{BodyFraming, BodyPiece, BodyReader};
 
-impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
+impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
     #[inline]
     pub(super) fn is_early_success(&self, status: u16) -> bool {
-        let facts = &self.about.facts;
+        let facts = &self.request.facts;
         facts.write
             && (200..300).contains(&status)
             && !self.backend_has_data
@@ -24,17 +24,17 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     }
 
     /// Passes the answer on if the backend has all data.
-    pub(super) async fn check_early_success(&mut self) -> Result<(), Failure<'k>> {
-        self.answer = Progress::Head { searched: 0 };
+    pub(super) async fn check_early_success(&mut self) -> Result<(), ExchangeError<'k>> {
+        self.response = ResponseState::Head { searched: 0 };
         // An interim answer must have left before the gate can give its own.
-        self.push_answer()?;
+        self.push_response()?;
         if !self.lacks_only_framing().await? {
             return Err(self.fail_early_success());
         }
         self.backend_has_data = true;
         // The rest of the answer may wait for the end of the framing.
         self.push_request()?;
-        self.read_answer().map(drop)
+        self.read_response().map(drop)
     }
 
     #[inline]
@@ -45,16 +45,16 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     }
 
     /// Only the client knows whether more data follows, so this may wait for the end of its body.
-    async fn lacks_only_framing(&mut self) -> Result<bool, Failure<'k>> {
-        let facts = self.about.facts;
-        let is_chunked = facts.framing == Framing::Chunked;
+    async fn lacks_only_framing(&mut self) -> Result<bool, ExchangeError<'k>> {
+        let facts = self.request.facts;
+        let is_chunked = facts.framing == BodyFraming::Chunked;
         let framing_max = match facts.payload {
             // Unless the write is exposed, the gate holds back the last byte of the data.
             _ if !self.is_exposed || self.chunks.is_some() || self.kernel_has_unsent() => return Ok(false),
-            Payload::EmptyAwsChunks => return Ok(true),
-            Payload::AwsChunks => AWS_END_MAX,
-            Payload::Data if is_chunked => CRLF.len(),
-            Payload::Data => return Ok(false),
+            PayloadEncoding::EmptyAwsChunks => return Ok(true),
+            PayloadEncoding::AwsChunks => AWS_END_MAX,
+            PayloadEncoding::Data if is_chunked => CRLF.len(),
+            PayloadEncoding::Data => return Ok(false),
         };
         let reading = async {
             while !self.side.is_whole() && self.spliced.is_empty() && self.outbox.len() <= framing_max {
@@ -72,20 +72,22 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             && !has_data(self.outbox.filled(), is_chunked, facts.payload))
     }
 
-    fn fail_early_success(&mut self) -> Failure<'k> {
+    fn fail_early_success(&mut self) -> ExchangeError<'k> {
         // The backend acts on a part of a body, so the write has passed its commit point.
         self.is_exposed = true;
         if let Some(flight) = &mut self.flight {
             let _is_cut_already = flight.commit();
         }
-        self.lose_answer(EARLY_SUCCESS)
+        self.lose_response(EARLY_SUCCESS)
     }
 }
 
 /// Whether these last bytes of a body have more than framing.
-fn has_data(rest: &[u8], is_chunked: bool, payload: Payload) -> bool {
+fn has_data(rest: &[u8], is_chunked: bool, payload: PayloadEncoding) -> bool {
     match (is_chunked, payload) {
-        (true, Payload::AwsChunks) => without_chunks(rest).is_none_or(|inner| precedes_last_chunk(&inner)),
+        (true, PayloadEncoding::AwsChunks) => {
+            without_chunks(rest).is_none_or(|inner| precedes_last_chunk(&inner))
+        }
         _ => precedes_last_chunk(rest),
     }
 }
@@ -98,16 +100,16 @@ fn precedes_last_chunk(rest: &[u8]) -> bool {
 /// `None` if the bytes begin in the middle of a chunk.
 fn without_chunks(rest: &[u8]) -> Option<Vec<u8>> {
     let mut rest = rest.strip_prefix(CRLF).unwrap_or(rest);
-    let mut reader = BodyReader::new(Framing::Chunked, rest.len());
+    let mut reader = BodyReader::new(BodyFraming::Chunked, rest.len());
     let mut payload = Vec::new();
     loop {
         match reader.next(rest).ok()? {
-            Piece::Data { skip, len } => {
+            BodyPiece::Data { skip, len } => {
                 payload.extend_from_slice(&rest[skip..skip + len]);
                 rest = &rest[skip + len..];
             }
-            Piece::End { consumed, .. } => return (consumed == rest.len()).then_some(payload),
-            Piece::NeedMore { .. } => return None,
+            BodyPiece::End { consumed, .. } => return (consumed == rest.len()).then_some(payload),
+            BodyPiece::NeedMore { .. } => return None,
         }
     }
 }

@@ -2,49 +2,53 @@
 //! answer is lost, and its defect is named.
 
 use super::super::side::ClientSide;
-use super::{Exchange, Failure};
+use super::{ExchangeError, HttpExchange};
 use crate::observe::paced;
-use crate::wire::http1::{BodyError, ResponseError, repair_response_head};
+use crate::wire::http1::{BodyFramingError, ResponseError, repair_response_head};
 
 /// Why the head of an answer is not passed on.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-pub(super) enum BadHead {
+pub(super) enum ResponseHeadError {
     #[error(transparent)]
     Malformed(#[from] ResponseError),
     #[error("the store switched protocols, but the request did not ask for that")]
     UnaskedSwitch,
 }
 
-impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
+impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
     /// Takes the head again in its plain form, or loses the answer.
     #[cold]
-    pub(super) fn repair_head(&mut self, head: &[u8], bad: BadHead) -> Result<(), Failure<'k>> {
+    pub(super) fn repair_head(
+        &mut self,
+        head: &[u8],
+        bad: ResponseHeadError,
+    ) -> Result<(), ExchangeError<'k>> {
         let taken = match bad {
-            BadHead::Malformed(_) => self.take_repaired(head),
-            BadHead::UnaskedSwitch => Err(bad),
+            ResponseHeadError::Malformed(_) => self.take_repaired(head),
+            ResponseHeadError::UnaskedSwitch => Err(bad),
         };
         taken.map_err(|bad| self.lose_malformed(bad.to_string()))
     }
 
-    fn take_repaired(&mut self, head: &[u8]) -> Result<(), BadHead> {
+    fn take_repaired(&mut self, head: &[u8]) -> Result<(), ResponseHeadError> {
         self.was_repaired = true;
         self.take_head(&repair_response_head(head)?)
     }
 
     #[cold]
-    pub(super) fn lose_malformed_body(&mut self, error: BodyError) -> Failure<'k> {
+    pub(super) fn lose_malformed_body(&mut self, error: BodyFramingError) -> ExchangeError<'k> {
         self.lose_malformed(format!("the body of the store's answer: {error}"))
     }
 
     /// A refusal has its own line in the log. Without a refusal, only the line here names the defect.
-    fn lose_malformed(&mut self, defect: String) -> Failure<'k> {
-        let failure = self.lose_answer(&defect);
-        if matches!(failure, Failure::Reset) {
+    fn lose_malformed(&mut self, defect: String) -> ExchangeError<'k> {
+        let failure = self.lose_response(&defect);
+        if matches!(failure, ExchangeError::Reset) {
             paced!(
                 info,
                 listener = &*self.gate.listener.name,
-                method = self.about.line.method(),
-                path = self.about.line.path(),
+                method = self.request.log_info.method(),
+                path = self.request.log_info.path(),
                 why = defect.as_str(),
                 "the gate can't read the store's answer"
             );

@@ -1,61 +1,61 @@
 //! One request on its way to the backend, and its answer on the way back. One task drives both sockets.
 //!
-//! The loop in [`Exchange::run`] moves bytes in both directions, and waits when nothing can be moved. When it
+//! The loop in [`HttpExchange::run`] moves bytes in both directions, and waits when nothing can be moved. When it
 //! ends, the flight is settled, lost or cut. Dropping a flight is always safe.
 //!
-//! `up.rs` sends the request, and `tail.rs` holds back its end. `down.rs` passes the answer on, `wait.rs` knows the
+//! `request.rs` sends the request, and `tail.rs` holds back its end. `response.rs` passes the answer on, `wait.rs` knows the
 //! time limits, `cut_write.rs` waits for the backend after a cut, and `tunnel.rs` relays an upgraded connection.
 //! `early_success.rs` checks a 2xx that comes before the end of a write. `abandoned.rs` names a write whose client has left.
 //! `malformed.rs` repairs an answer, or names its defect.
 
 mod abandoned;
 mod cut_write;
-mod down;
 mod early_success;
 mod malformed;
+mod request;
+mod response;
 mod tail;
 mod tunnel;
-mod up;
 mod wait;
 
 use std::time::{Duration, Instant};
 
 pub(crate) use self::cut_write::CutWrite;
-pub(crate) use self::up::open_request;
-use super::answer::Answer;
+pub(crate) use self::request::open_request;
 use super::body_end::BodyEnd;
-use super::credentials::{Mask, SignedChunks};
-use super::line::Line;
-use super::redirect::Origin;
-use super::request::Facts;
-use super::side::{ClientSide, Next};
-use super::spliced::Spliced;
-use super::{Core, Gate};
-use crate::base::{Buf, Reason};
-use crate::decide::rules::{Rule, Scratch};
-use crate::gate::admission::{Refusal, asks_of};
-use crate::gate::upstream::{Conn, Priority};
-use crate::marks::keeper::{AbandonedWrite, Cut, Flight, LapseWaiter, Lost, Watch};
-use crate::net::{Alarm, SlowReader};
+use super::credentials::{S3ErrorMask, SignedChunks};
+use super::gate_response::HttpRefusal;
+use super::log_info::RequestLogInfo;
+use super::redirect::RequestOrigin;
+use super::request::RequestFacts;
+use super::side::{AfterRequest, ClientSide};
+use super::spliced::SplicedPiece;
+use super::{HttpCore, HttpGate};
+use crate::base::{ByteBuf, Reason};
+use crate::decide::rules::{HttpRule, RuleScratch};
+use crate::gate::admission::{Refusal, resource_claims_of};
+use crate::gate::upstream::{ReservePriority, UpstreamConn};
+use crate::marks::keeper::{AbandonedWrite, ExpiryWaiter, Flight, FlightCut, FlightWatch, LostResponse};
+use crate::net::{DeadlineTimer, SlowReader};
 use crate::observe::CutReason;
 use crate::wire::http1::BodyReader;
 
 /// The client has got its answer.
 #[derive(Debug)]
-pub struct Answered {
+pub struct CompletedExchange {
     /// What the client's connection does next.
-    pub next: Next,
+    pub next: AfterRequest,
     /// The backend's connection, if only this client may use it from now on.
-    pub own: Option<Conn>,
+    pub dedicated_conn: Option<UpstreamConn>,
 }
 
 /// Why the client has not got the backend's answer.
 #[derive(Debug)]
-pub enum Failure<'k> {
+pub enum ExchangeError<'k> {
     /// The client has left or doesn't read, or its answer broke off. Its connection must be reset.
     Reset,
     /// Nothing has gone to the client yet. It gets this answer of the gate's own.
-    Refused(Answer),
+    Refused(HttpRefusal),
     /// An idle connection turned out to be closed before it took a byte. The request can be sent on another
     /// one. The flight is not committed.
     Unsent(Flight<'k>),
@@ -65,7 +65,7 @@ pub enum Failure<'k> {
 
 /// What the log may have to say about an exchange that has ended.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Remarks {
+pub(super) struct ExchangeSummary {
     /// Why the gate has cut the client without an answer of its own.
     pub(super) cut_reason: Option<CutReason>,
     /// How long the backend had a fenced write.
@@ -78,44 +78,44 @@ pub(super) struct Remarks {
 #[derive(Clone, Copy, Debug)]
 pub struct RequestInfo<'a> {
     /// The facts of its head.
-    pub facts: Facts,
+    pub facts: RequestFacts,
     /// Decides whether its connection is kept for holders afterwards.
-    pub(crate) priority: Priority,
+    pub(crate) priority: ReservePriority,
     /// The names of its resources, for events.
-    pub names: &'a Scratch,
+    pub names: &'a RuleScratch,
     /// The rule that takes it.
-    pub rule: Option<&'a Rule>,
+    pub rule: Option<&'a HttpRule>,
     /// How its client has named the gate. It is known only for a write, or if the listener has a site.
-    pub origin: &'a Origin,
+    pub origin: &'a RequestOrigin,
     /// Its method and its path, for the log.
-    pub(super) line: &'a Line,
+    pub(super) log_info: &'a RequestLogInfo,
 }
 
 /// A request in flight.
-pub(crate) struct Exchange<'a, 'k, S> {
-    gate: &'a Gate,
-    core: &'a Core,
+pub(crate) struct HttpExchange<'a, 'k, S> {
+    gate: &'a HttpGate,
+    core: &'a HttpCore,
     side: &'a mut S,
-    alarm: &'a mut Alarm,
+    alarm: &'a mut DeadlineTimer,
     /// Bytes for the backend.
-    outbox: &'a mut Buf,
+    outbox: &'a mut ByteBuf,
     /// Stands between the client and the outbox, if the body has to be rewritten.
     chunks: Option<&'a mut SignedChunks>,
     /// The piece of the request that follows the outbox.
-    spliced: Spliced,
-    about: RequestInfo<'a>,
+    spliced: SplicedPiece,
+    request: RequestInfo<'a>,
     /// `None` once it is dropped or back in the pool. It stands before the flight, so that a dropped exchange
     /// resets the connection before its doubt begins.
-    conn: Option<Conn>,
+    conn: Option<UpstreamConn>,
     /// `None` once it is settled or lost.
     flight: Option<Flight<'k>>,
-    answer: Progress,
+    response: ResponseState,
     /// Hides the gate's credentials in the answer's body.
-    mask: Option<Box<Mask>>,
+    mask: Option<Box<S3ErrorMask>>,
     /// Wakes this task when a fence of the flight shuts.
-    watch: Option<Watch<'k>>,
+    watch: Option<FlightWatch<'k>>,
     /// Wakes this task when this instance is no longer the owner.
-    lapse: Option<LapseWaiter>,
+    expiry_waiter: Option<ExpiryWaiter>,
     /// The backend writes while the body arrives, so a newer holder doesn't cut the write once it has begun.
     commits_at_first_byte: bool,
     /// Where the request ends for the backend.
@@ -126,7 +126,7 @@ pub(crate) struct Exchange<'a, 'k, S> {
     is_sent: bool,
     /// It has answered before that, but lacked only framing.
     backend_has_data: bool,
-    /// The head waits a moment for its small body: see [`up::gathers`].
+    /// The head waits a moment for its small body: see [`request::waits_for_small_body`].
     is_gathering: bool,
     /// The backend gets nothing more of the request, because it has answered already or takes nothing more.
     stop_sending: bool,
@@ -134,21 +134,21 @@ pub(crate) struct Exchange<'a, 'k, S> {
     was_blocked: bool,
     /// The client waits for a 100, and has not got one.
     owes_continue: bool,
-    /// The client gets nothing more of the backend's answer, because it has left or gets another one `instead`.
+    /// The client gets nothing more of the backend's answer, because it has left or gets another one `replacement`.
     client_gone: bool,
     /// The gate's own answer, which the client gets once the backend's answer has come.
-    instead: Option<Box<Answer>>,
+    replacement: Option<Box<HttpRefusal>>,
     keep_client: bool,
     /// A head of the answer had to be repaired, so the backend's connection takes no other request.
     was_repaired: bool,
     /// A newer holder waits for the end of this answer.
-    raise_wait: Option<RaiseWait>,
+    raise_wait: Option<WaitingHolder>,
     /// How many bytes of the answer the client has taken.
-    taken: usize,
+    bytes_delivered: usize,
     /// When the client or the backend's socket last moved a part of the request.
     request_moved_at: Instant,
     /// When the backend or the client's socket last moved a part of the answer.
-    answer_moved_at: Instant,
+    response_moved_at: Instant,
     /// When the gate last saw that the client was still there.
     client_seen_at: Instant,
     /// Shows operators that this write goes on without its client.
@@ -168,7 +168,7 @@ pub(crate) struct Exchange<'a, 'k, S> {
 /// The wait of a newer holder for the end of this answer. The client's speed is measured in windows
 /// meanwhile.
 #[derive(Clone, Copy, Debug)]
-struct RaiseWait {
+struct WaitingHolder {
     since: Instant,
     window_began: Instant,
     /// What the client had taken when the window began.
@@ -177,7 +177,7 @@ struct RaiseWait {
 
 /// How far the answer has come.
 #[derive(Debug)]
-enum Progress {
+enum ResponseState {
     /// Its head is still to come. The first `searched` bytes in the inbox don't hold its end.
     Head { searched: usize },
     /// Its head is a 2xx, and stays in the inbox until it is known to be true.
@@ -199,36 +199,36 @@ enum Progress {
 }
 
 /// The result of one attempt to move bytes: whether any were moved.
-type Step<'k> = Result<bool, Failure<'k>>;
+type TransferResult<'k> = Result<bool, ExchangeError<'k>>;
 
 /// After so many turns without a wait, other tasks get their turn.
 const BUSY_TURNS_MAX: u32 = 16;
 
-impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
+impl<'a, 'k, S: ClientSide> HttpExchange<'a, 'k, S> {
     /// Prepares an exchange. The outbox holds what has come of the request.
     #[must_use]
     #[expect(clippy::too_many_arguments, reason = "they are borrowed from several owners")]
     pub(crate) fn new(
-        gate: &'a Gate,
-        core: &'a Core,
+        gate: &'a HttpGate,
+        core: &'a HttpCore,
         side: &'a mut S,
-        alarm: &'a mut Alarm,
-        outbox: &'a mut Buf,
+        alarm: &'a mut DeadlineTimer,
+        outbox: &'a mut ByteBuf,
         chunks: Option<&'a mut SignedChunks>,
-        about: RequestInfo<'a>,
+        request: RequestInfo<'a>,
         flight: Flight<'k>,
-        conn: Conn,
+        conn: UpstreamConn,
     ) -> Self {
-        let (facts, now) = (about.facts, Instant::now());
+        let (facts, now) = (request.facts, Instant::now());
         let commits_at_first_byte = facts.write && (facts.is_partial || gate.commits_at_first_byte());
-        Exchange {
+        HttpExchange {
             end: match commits_at_first_byte {
                 true => BodyEnd::Unknown,
                 false => tail::with_head(facts.body_end, outbox.filled()),
             },
             is_exposed: false,
             backend_has_data: false,
-            is_gathering: !side.is_whole() && up::gathers(&facts),
+            is_gathering: !side.is_whole() && request::waits_for_small_body(&facts),
             gate,
             core,
             owes_continue: facts.expect_continue && !side.is_whole(),
@@ -236,26 +236,26 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
             alarm,
             outbox,
             chunks,
-            spliced: Spliced::default(),
-            about,
+            spliced: SplicedPiece::default(),
+            request,
             flight: Some(flight),
             conn: Some(conn),
-            answer: Progress::Head { searched: 0 },
+            response: ResponseState::Head { searched: 0 },
             mask: None,
             watch: None,
-            lapse: None,
+            expiry_waiter: None,
             commits_at_first_byte,
             is_sent: false,
             stop_sending: false,
             was_blocked: false,
             client_gone: false,
-            instead: None,
+            replacement: None,
             keep_client: facts.keep_alive,
             was_repaired: false,
             raise_wait: None,
-            taken: 0,
+            bytes_delivered: 0,
             request_moved_at: now,
-            answer_moved_at: now,
+            response_moved_at: now,
             client_seen_at: now,
             abandoned: None,
             backend_reader: SlowReader::default(),
@@ -271,18 +271,18 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
     ///
     /// # Errors
     /// The client has not got the backend's answer.
-    pub async fn run(&mut self) -> Result<Answered, Failure<'k>> {
+    pub async fn run(&mut self) -> Result<CompletedExchange, ExchangeError<'k>> {
         let mut busy_turns = 0;
         loop {
             let request_moved = !self.is_sent && (self.pull_request()? | self.push_request()?);
-            let answer_moved = self.pull_answer()? | self.push_answer()?;
-            match self.answer {
-                Progress::Switched => return Box::pin(self.tunnel()).await,
-                Progress::EarlySuccess => Box::pin(self.check_early_success()).await?,
-                Progress::Done if self.side.is_empty() || self.client_gone => return self.answered(),
+            let response_moved = self.pull_response()? | self.push_response()?;
+            match self.response {
+                ResponseState::Switched => return Box::pin(self.tunnel()).await,
+                ResponseState::EarlySuccess => Box::pin(self.check_early_success()).await?,
+                ResponseState::Done if self.side.is_empty() || self.client_gone => return self.complete(),
                 _ => {}
             }
-            if (self.is_sent || !request_moved) && !answer_moved {
+            if (self.is_sent || !request_moved) && !response_moved {
                 busy_turns = 0;
                 self.wait().await?;
                 continue;
@@ -297,7 +297,7 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
         }
     }
 
-    /// After [`Exchange::run`]: the write, if it was cut and has not settled.
+    /// After [`HttpExchange::run`]: the write, if it was cut and has not settled.
     #[inline]
     pub(crate) fn cut_write(&mut self) -> Option<Box<CutWrite<'k>>> {
         if !self.needs_orderly_cut() {
@@ -307,9 +307,9 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
         Some(Box::new(CutWrite { conn, flight }))
     }
 
-    /// After [`Exchange::run`]: what the log may have to say.
-    pub(super) fn remarks(&self) -> Remarks {
-        Remarks {
+    /// After [`HttpExchange::run`]: what the log may have to say.
+    pub(super) fn summary(&self) -> ExchangeSummary {
+        ExchangeSummary {
             cut_reason: self.cut_reason,
             write_took: self.write_took,
             observed_redirect: self.observed_redirect,
@@ -326,15 +326,15 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
 
     /// Whether the gate awaits the answer even after the client has left.
     fn outlasts_client(&self) -> bool {
-        self.about.facts.write && !self.about.names.claims.is_exempt()
+        self.request.facts.write && !self.request.names.claims.is_exempt()
     }
 
     /// Whether the backend has only a part of a write, and gets no more.
     fn is_broken_off(&self) -> bool {
-        self.stop_sending && self.about.facts.write && !self.backend_has_data
+        self.stop_sending && self.request.facts.write && !self.backend_has_data
     }
 
-    fn cut_if_stale(&mut self) -> Result<(), Failure<'k>> {
+    fn cut_if_stale(&mut self) -> Result<(), ExchangeError<'k>> {
         let Some(flight) = self.flight.as_ref().filter(|flight| flight.is_fenced_write()) else {
             return Ok(());
         };
@@ -349,79 +349,79 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
         }
     }
 
-    fn answered(&mut self) -> Result<Answered, Failure<'k>> {
-        if let Some(answer) = self.instead.take() {
-            return Err(Failure::Refused(*answer));
+    fn complete(&mut self) -> Result<CompletedExchange, ExchangeError<'k>> {
+        if let Some(rejection) = self.replacement.take() {
+            return Err(ExchangeError::Refused(*rejection));
         }
         if self.client_gone {
-            return Err(Failure::Reset);
+            return Err(ExchangeError::Reset);
         }
         let next = match (self.stop_sending, self.keep_client) {
-            (true, _) => Next::Linger,
-            (false, true) => Next::Request,
-            (false, false) => Next::Close,
+            (true, _) => AfterRequest::Linger,
+            (false, true) => AfterRequest::Request,
+            (false, false) => AfterRequest::Close,
         };
-        let own = self.conn.take();
-        Ok(Answered { next, own })
+        let dedicated_conn = self.conn.take();
+        Ok(CompletedExchange { next, dedicated_conn })
     }
 
-    /// The backend's answer is lost, and the client gets `answer` if nothing has gone to it. A committed
+    /// The backend's answer is lost, and the client gets `rejection` if nothing has gone to it. A committed
     /// flight is in doubt from now on, and the backend's connection is reset.
-    fn lose(&mut self, mut answer: Answer) -> Failure<'k> {
-        answer.in_doubt = self.about.facts.write && (self.is_sent || self.is_exposed);
+    fn lose(&mut self, mut rejection: HttpRefusal) -> ExchangeError<'k> {
+        rejection.in_doubt = self.request.facts.write && (self.is_sent || self.is_exposed);
         self.watch = None;
         self.conn = None;
-        self.lose_flight(answer.refusal.reason.as_str());
-        let is_silent = matches!(self.answer, Progress::Head { .. }) && self.side.is_empty();
-        if is_silent && !self.client_gone || self.instead.is_some() {
-            return Failure::Refused(answer);
+        self.lose_flight(rejection.refusal.reason.as_str());
+        let is_silent = matches!(self.response, ResponseState::Head { .. }) && self.side.is_empty();
+        if is_silent && !self.client_gone || self.replacement.is_some() {
+            return ExchangeError::Refused(rejection);
         }
-        self.gate.upstream_failures().count(answer.refusal.reason);
+        self.gate.upstream_failures().count(rejection.refusal.reason);
         if !self.client_gone {
-            self.cut_reason = Some(match answer.refusal.reason {
-                Reason::UpstreamTimeout if self.is_broken_off() => CutReason::EarlyAnswerPaused,
-                Reason::UpstreamTimeout => CutReason::AnswerPaused,
+            self.cut_reason = Some(match rejection.refusal.reason {
+                Reason::UpstreamTimeout if self.is_broken_off() => CutReason::EarlyResponsePaused,
+                Reason::UpstreamTimeout => CutReason::ResponsePaused,
                 Reason::BadRequest => CutReason::RequestBroke,
-                _ => CutReason::AnswerBroke,
+                _ => CutReason::ResponseBroke,
             });
         }
-        Failure::Reset
+        ExchangeError::Reset
     }
 
     fn lose_flight(&mut self, reason: &'static str) {
         self.abandoned = None;
         if let Some(flight) = self.flight.take() {
-            lose(flight, reason, self.gate, self.about.names, self.about.rule);
+            lose(flight, reason, self.gate, self.request.names, self.request.rule);
         }
     }
 
     /// The client's body is malformed, or doesn't go on.
-    fn break_off(&mut self, answer: Answer) -> Failure<'k> {
+    fn abort_request(&mut self, rejection: HttpRefusal) -> ExchangeError<'k> {
         match self.needs_orderly_cut() {
-            true => self.refuse(answer),
-            false => self.lose(answer),
+            true => self.refuse(rejection),
+            false => self.lose(rejection),
         }
     }
 
     /// The flight may not send any more.
-    fn cut(&mut self, cut: Cut) -> Failure<'k> {
+    fn cut(&mut self, cut: FlightCut) -> ExchangeError<'k> {
         let keeper = self.gate.current_keeper.get();
-        self.refuse(Refusal::cut(cut, &asks_of(&self.about.names.claims), &keeper).into())
+        self.refuse(Refusal::cut(cut, &resource_claims_of(&self.request.names.claims), &keeper).into())
     }
 
     /// Unless the write is exposed, the backend's connection is reset, so that nothing more of it leaves.
-    fn refuse(&mut self, mut answer: Answer) -> Failure<'k> {
+    fn refuse(&mut self, mut rejection: HttpRefusal) -> ExchangeError<'k> {
         self.watch = None;
         if self.is_exposed {
-            answer = answer.with_doubt();
+            rejection = rejection.with_doubt();
         }
         if !self.needs_orderly_cut() {
             self.conn = None;
             self.flight = None;
         }
         match self.client_gone {
-            true => Failure::Reset,
-            false => Failure::Refused(answer),
+            true => ExchangeError::Reset,
+            false => ExchangeError::Refused(rejection),
         }
     }
 }
@@ -430,14 +430,16 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
 pub(crate) fn lose(
     flight: Flight<'_>,
     reason: &'static str,
-    gate: &Gate,
-    names: &Scratch,
-    rule: Option<&Rule>,
+    gate: &HttpGate,
+    names: &RuleScratch,
+    rule: Option<&HttpRule>,
 ) {
-    flight.settles_after(gate.settle_after()).lose_known(&Lost {
-        reason,
-        listener: &gate.listener.name,
-        rule: rule.map(|rule| &*rule.name),
-        resource: &|index| names.claim(index).map(|claim| (claim.resource, claim.format)),
-    });
+    flight
+        .settles_after(gate.settle_after())
+        .lose_known(&LostResponse {
+            reason,
+            listener: &gate.listener.name,
+            rule: rule.map(|rule| &*rule.name),
+            resource: &|index| names.claim(index).map(|claim| (claim.resource, claim.format)),
+        });
 }

@@ -5,8 +5,8 @@
 
 use super::super::body_end::BodyEnd;
 use super::super::side::ClientSide;
-use super::Exchange;
-use crate::wire::http1::{Framing, find_head_end};
+use super::HttpExchange;
+use crate::wire::http1::{BodyFraming, find_head_end};
 
 /// The last byte of a chunk's payload, and the CRLF behind it.
 const CHUNK_END: usize = 3;
@@ -15,7 +15,7 @@ const CHUNK_FRAMING_MAX: usize = 32;
 
 /// What the next write to the backend may carry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Sendable {
+pub(super) enum SendableBytes {
     /// Everything. The backend needs the request's very last byte.
     All,
     /// So many bytes of the outbox. The others are held back.
@@ -33,23 +33,23 @@ pub(super) fn with_head(end: BodyEnd, outbox: &[u8]) -> BodyEnd {
     BodyEnd::NotBefore(length.saturating_add(find_head_end(outbox, 0).unwrap_or(0) as u64))
 }
 
-impl<S: ClientSide> Exchange<'_, '_, S> {
+impl<S: ClientSide> HttpExchange<'_, '_, S> {
     #[inline]
-    pub(super) fn sendable(&self) -> Sendable {
+    pub(super) fn sendable(&self) -> SendableBytes {
         let len = self.outbox.len();
         match self.end {
-            BodyEnd::Unknown => Sendable::Exposing,
-            BodyEnd::LastByte | BodyEnd::Undecided if !self.writes_chunks() => Sendable::All,
+            BodyEnd::Unknown => SendableBytes::Exposing,
+            BodyEnd::LastByte | BodyEnd::Undecided if !self.writes_chunks() => SendableBytes::All,
             // The body may turn out to be empty.
-            BodyEnd::Undecided => Sendable::Exposing,
+            BodyEnd::Undecided => SendableBytes::Exposing,
             // `splice_max` has left out the bytes that count.
-            BodyEnd::LastByte | BodyEnd::NotBefore(_) if !self.spliced.is_empty() => Sendable::All,
-            BodyEnd::LastByte if self.side.is_whole() => Sendable::Exposing,
-            BodyEnd::LastByte => Sendable::Front(len.saturating_sub(CHUNK_END)),
+            BodyEnd::LastByte | BodyEnd::NotBefore(_) if !self.spliced.is_empty() => SendableBytes::All,
+            BodyEnd::LastByte if self.side.is_whole() => SendableBytes::Exposing,
+            BodyEnd::LastByte => SendableBytes::Front(len.saturating_sub(CHUNK_END)),
             BodyEnd::NotBefore(end) => match self.bytes_before(end) {
-                0 if self.side.is_whole() || len >= self.side.buffer_max() => Sendable::Exposing,
-                before if before < len => Sendable::Front(before),
-                _ => Sendable::All,
+                0 if self.side.is_whole() || len >= self.side.buffer_max() => SendableBytes::Exposing,
+                before if before < len => SendableBytes::Front(before),
+                _ => SendableBytes::All,
             },
         }
     }
@@ -88,7 +88,7 @@ impl<S: ClientSide> Exchange<'_, '_, S> {
         }
     }
 
-    /// Bytes that were [`Sendable::Exposing`] may have left, and the request goes on.
+    /// Bytes that were [`SendableBytes::Exposing`] may have left, and the request goes on.
     pub(super) fn expose(&mut self) {
         if !std::mem::replace(&mut self.is_exposed, true) {
             self.watch = None;
@@ -99,7 +99,7 @@ impl<S: ClientSide> Exchange<'_, '_, S> {
     }
 
     fn writes_chunks(&self) -> bool {
-        self.about.facts.write && self.about.facts.framing == Framing::Chunked
+        self.request.facts.write && self.request.facts.framing == BodyFraming::Chunked
     }
 
     /// How many more bytes the backend can get without having `end` bytes.

@@ -6,29 +6,29 @@ use std::io;
 use std::task::{Context, Poll};
 use std::time::Instant;
 
-use super::super::settings::Upgrades;
-use super::super::side::{ClientSide, Next, Wire};
-use super::{Answered, Exchange, Failure};
-use crate::base::Buf;
-use crate::gate::upstream::{Conn, Sent};
+use super::super::settings::UpgradePolicy;
+use super::super::side::{AfterRequest, ClientSide, UpgradedConnection};
+use super::{CompletedExchange, ExchangeError, HttpExchange};
+use crate::base::ByteBuf;
+use crate::gate::upstream::{SendOutcome, UpstreamConn};
 use crate::marks::keeper::Flight;
 use crate::observe::CutReason;
 
-impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
+impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
     /// Runs the tunnel to its end. The 101 has answered the request, so its flight is settled.
-    pub(super) async fn tunnel(&mut self) -> Result<Answered, Failure<'k>> {
+    pub(super) async fn tunnel(&mut self) -> Result<CompletedExchange, ExchangeError<'k>> {
         self.watch = None;
         if let Some(flight) = self.flight.take() {
             flight.settle();
         }
-        let (Some(mut conn), Some(client)) = (self.conn.take(), self.side.wire()) else {
-            return Err(Failure::Reset);
+        let (Some(mut conn), Some(client)) = (self.conn.take(), self.side.upgraded()) else {
+            return Err(ExchangeError::Reset);
         };
         // Bytes that came right behind the two heads go first.
         std::mem::swap(client.inbox, self.outbox);
         client.reply.end().extend_from_slice(conn.inbox.filled());
         conn.inbox.clear();
-        let mut tunnel = Tunnel {
+        let mut tunnel = UpgradeTunnel {
             client,
             outbox: self.outbox,
             conn,
@@ -38,13 +38,12 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         let idle_timeout = self.gate.settings.keys.limits.idle_timeout;
         let mut deadline = Instant::now() + idle_timeout;
         while !tunnel.client_ended || !tunnel.backend_ended {
-            if !self
-                .gate
-                .is_still(|settings| settings.keys.upgrades == Upgrades::Pass || settings.only_observes())
-            {
-                return Err(Failure::Reset);
+            if !self.gate.holds_across_reloads(|settings| {
+                settings.keys.upgrades == UpgradePolicy::Pass || settings.only_observes()
+            }) {
+                return Err(ExchangeError::Reset);
             }
-            if tunnel.relay().map_err(|_| Failure::Reset)? {
+            if tunnel.relay().map_err(|_| ExchangeError::Reset)? {
                 deadline = Instant::now() + idle_timeout;
                 // A fast tunnel never waits, so nothing else would let other tasks run.
                 tokio::task::yield_now().await;
@@ -66,30 +65,33 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                     .store_reads(tunnel.conn.stream().tcp_info(), idle_timeout)
             {
                 self.cut_reason = Some(CutReason::Idle);
-                return Err(Failure::Reset);
+                return Err(ExchangeError::Reset);
             }
         }
         tunnel.conn.close();
-        let next = Next::Close;
-        Ok(Answered { next, own: None })
+        let next = AfterRequest::Close;
+        Ok(CompletedExchange {
+            next,
+            dedicated_conn: None,
+        })
     }
 }
 
 /// Both connections. Each buffer is emptied before more is read into it.
-struct Tunnel<'a> {
-    client: Wire<'a>,
-    outbox: &'a mut Buf,
-    conn: Conn,
+struct UpgradeTunnel<'a> {
+    client: UpgradedConnection<'a>,
+    outbox: &'a mut ByteBuf,
+    conn: UpstreamConn,
     /// The client has ended its side, and the backend knows.
     client_ended: bool,
     /// The backend has ended its side, and the client knows.
     backend_ended: bool,
 }
 
-impl Tunnel<'_> {
+impl UpgradeTunnel<'_> {
     /// Moves bytes in both directions. False if nothing could be moved.
     fn relay(&mut self) -> io::Result<bool> {
-        let Wire { stream, reply, .. } = &mut self.client;
+        let UpgradedConnection { stream, reply, .. } = &mut self.client;
         let mut moved = false;
         if !self.client_ended
             && self.outbox.is_empty()
@@ -103,10 +105,10 @@ impl Tunnel<'_> {
         }
         if !self.outbox.is_empty() {
             match self.conn.send(&mut Flight::unfenced(), self.outbox, false, false) {
-                Sent::All | Sent::Part => moved = true,
-                Sent::Blocked => {}
-                Sent::Broken(error) => return Err(error),
-                Sent::Cut(_) => return Err(io::ErrorKind::ConnectionAborted.into()),
+                SendOutcome::All | SendOutcome::Part => moved = true,
+                SendOutcome::Blocked => {}
+                SendOutcome::Broken(error) => return Err(error),
+                SendOutcome::Cut(_) => return Err(io::ErrorKind::ConnectionAborted.into()),
             }
         }
         if !self.backend_ended

@@ -4,13 +4,13 @@ use std::future::poll_fn;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use super::super::answer::Answer;
+use super::super::gate_response::HttpRefusal;
 use super::super::side::ClientSide;
-use super::{Exchange, Failure, Progress, RaiseWait};
+use super::{ExchangeError, HttpExchange, ResponseState, WaitingHolder};
 use crate::base::Reason;
-use crate::marks::keeper::Cut;
+use crate::marks::keeper::FlightCut;
 use crate::observe::CutReason;
-use crate::wire::http1::Version;
+use crate::wire::http1::HttpVersion;
 
 /// The gate gives its own 100 if the backend has given none after this time. Some clients never send their
 /// body without it.
@@ -18,7 +18,7 @@ const CONTINUE_AFTER: Duration = Duration::from_secs(1);
 /// So long a head waits for the next piece of its small body.
 const GATHER_MAX: Duration = Duration::from_millis(100);
 /// An answer to a part of a write may pause for so long. Its backend may be waiting for the rest, which never comes.
-const EARLY_ANSWER_PAUSE_MAX: Duration = Duration::from_secs(5);
+const EARLY_RESPONSE_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// While a newer holder waits for the end of an answer, the client must take so many bytes in each window.
 /// Otherwise it is dropped, and the rest of the answer is read without it.
 const RAISE_WINDOW_BYTES: usize = 64 * 1024;
@@ -30,7 +30,7 @@ const RAISE_WAIT_MAX: Duration = Duration::from_secs(5);
 const READER_CHECK: Duration = Duration::from_secs(3);
 
 /// What ended a wait.
-enum Woken {
+enum ExchangeWakeup {
     /// Something can be moved.
     Ready,
     ClientGone,
@@ -41,7 +41,7 @@ enum Woken {
 
 /// What a deadline is for. If two deadlines are equal, the first of these counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Limit {
+enum ExchangeTimer {
     /// The client must go on with its body.
     Upload,
     /// The head no longer waits for its body.
@@ -62,24 +62,26 @@ enum Limit {
     Abandonment,
 }
 
-impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
+impl<'k, S: ClientSide> HttpExchange<'_, 'k, S> {
     /// Waits until something can be moved, a fence shuts, or a time limit is over.
-    pub(super) async fn wait(&mut self) -> Result<(), Failure<'k>> {
+    pub(super) async fn wait(&mut self) -> Result<(), ExchangeError<'k>> {
         self.watch_flight();
         let (deadline, limit) = self.deadline();
         // HTTP/2 can send the rest of an answer meanwhile, and that must end the wait too.
         let has_to_push = !self.side.is_empty();
-        if has_to_push && !self.wants_answer() {
-            self.held_up_at.get_or_insert(self.answer_moved_at);
+        if has_to_push && !self.wants_response() {
+            self.held_up_at.get_or_insert(self.response_moved_at);
         }
         match poll_fn(|cx| self.poll_wait(cx, deadline, has_to_push)).await {
-            Woken::Ready => Ok(()),
-            Woken::FenceShut => self.fence_shut(),
-            Woken::NotOwner => Err(self.not_owner()),
-            Woken::TimedOut => self.timed_out(limit),
+            ExchangeWakeup::Ready => Ok(()),
+            ExchangeWakeup::FenceShut => self.fence_shut(),
+            ExchangeWakeup::NotOwner => Err(self.not_owner()),
+            ExchangeWakeup::TimedOut => self.timed_out(limit),
             // Before its commit point, a write ends with its client.
-            Woken::ClientGone if !self.side.is_whole() && !self.stop_sending => Err(Failure::Reset),
-            Woken::ClientGone => self.drop_client(),
+            ExchangeWakeup::ClientGone if !self.side.is_whole() && !self.stop_sending => {
+                Err(ExchangeError::Reset)
+            }
+            ExchangeWakeup::ClientGone => self.drop_client(),
         }
     }
 
@@ -87,10 +89,10 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     /// cuts the flight at once. While the answer's body comes, a newer holder waits for its end.
     fn watch_flight(&mut self) {
         let Some(flight) = &self.flight else { return };
-        if self.lapse.is_none() {
-            self.lapse = flight.lapse_waiter();
+        if self.expiry_waiter.is_none() {
+            self.expiry_waiter = flight.expiry_waiter();
         }
-        let matters = !self.is_sent || matches!(self.answer, Progress::Body { .. });
+        let matters = !self.is_sent || matches!(self.response, ResponseState::Body { .. });
         if self.watch.is_none() && flight.is_fenced_write() && matters && self.raise_wait.is_none() {
             self.watch = Some(match self.needs_orderly_cut() {
                 true => flight.watch().of_exposed(),
@@ -99,96 +101,106 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         }
     }
 
-    fn poll_wait(&mut self, cx: &mut Context<'_>, deadline: Instant, has_to_push: bool) -> Poll<Woken> {
+    fn poll_wait(
+        &mut self,
+        cx: &mut Context<'_>,
+        deadline: Instant,
+        has_to_push: bool,
+    ) -> Poll<ExchangeWakeup> {
         if let Some(watch) = &mut self.watch
             && watch.poll_shut(cx).is_ready()
         {
-            return Poll::Ready(Woken::FenceShut);
+            return Poll::Ready(ExchangeWakeup::FenceShut);
         }
         if self.flight.is_some()
-            && let Some(lapse) = &mut self.lapse
-            && lapse.poll_lapsed(cx).is_ready()
+            && let Some(expiry) = &mut self.expiry_waiter
+            && expiry.poll_expired(cx).is_ready()
         {
-            return Poll::Ready(Woken::NotOwner);
+            return Poll::Ready(ExchangeWakeup::NotOwner);
         }
         let mut ready = self.wants_request() && self.side.poll_pull(cx).is_ready();
         if !self.client_gone {
             ready |= has_to_push && self.side.poll_push(cx).is_ready();
             if !ready && self.side.poll_gone(cx).is_ready() {
-                return Poll::Ready(Woken::ClientGone);
+                return Poll::Ready(ExchangeWakeup::ClientGone);
             }
         }
         if let Some(conn) = &self.conn {
             let sends = !self.stop_sending && self.has_unsent();
             ready |= sends && conn.stream().poll_write_ready(cx).is_ready();
-            ready |= self.wants_answer() && conn.stream().poll_read_ready(cx).is_ready();
+            ready |= self.wants_response() && conn.stream().poll_read_ready(cx).is_ready();
         }
         if ready {
-            return Poll::Ready(Woken::Ready);
+            return Poll::Ready(ExchangeWakeup::Ready);
         }
-        self.alarm.poll(cx, deadline).map(|()| Woken::TimedOut)
+        self.alarm.poll(cx, deadline).map(|()| ExchangeWakeup::TimedOut)
     }
 
     /// The next time limit.
-    fn deadline(&self) -> (Instant, Limit) {
+    fn deadline(&self) -> (Instant, ExchangeTimer) {
         let keys = &self.gate.settings.keys;
         let (idle_timeout, response_timeout) = (keys.limits.idle_timeout, keys.upstream.response_timeout);
         let reading = || {
             (
-                self.client_reader.deadline(self.answer_moved_at + idle_timeout),
-                Limit::Reading,
+                self.client_reader.deadline(self.response_moved_at + idle_timeout),
+                ExchangeTimer::Reading,
             )
         };
         let awaits_body = !self.is_sent && !self.stop_sending && !self.has_unsent();
-        let mut next = match (&self.answer, self.raise_wait) {
-            (Progress::Head { .. }, _) if awaits_body => {
-                (self.request_moved_at + idle_timeout, Limit::Upload)
+        let mut next = match (&self.response, self.raise_wait) {
+            (ResponseState::Head { .. }, _) if awaits_body => {
+                (self.request_moved_at + idle_timeout, ExchangeTimer::Upload)
             }
-            (Progress::Head { .. }, _) => (
+            (ResponseState::Head { .. }, _) => (
                 self.backend_reader
                     .deadline(self.request_moved_at + response_timeout),
-                Limit::Head,
+                ExchangeTimer::Head,
             ),
-            (Progress::Body { .. }, Some(raise)) => (raise.since + response_timeout, Limit::Body),
-            (Progress::Body { .. }, None) if self.wants_answer() => {
-                (self.answer_moved_at + response_timeout, Limit::Body)
+            (ResponseState::Body { .. }, Some(raise)) => {
+                (raise.since + response_timeout, ExchangeTimer::Body)
+            }
+            (ResponseState::Body { .. }, None) if self.wants_response() => {
+                (self.response_moved_at + response_timeout, ExchangeTimer::Body)
             }
             // The client is late, not the backend, so the write is not in doubt.
             _ => reading(),
         };
         if self.is_gathering && !self.side.is_whole() {
-            next = next.min((self.request_moved_at + GATHER_MAX, Limit::Gathering));
+            next = next.min((self.request_moved_at + GATHER_MAX, ExchangeTimer::Gathering));
         }
-        if self.is_broken_off() && next.1 == Limit::Body && self.wants_answer() {
-            next = next.min((self.answer_moved_at + EARLY_ANSWER_PAUSE_MAX, Limit::Body));
+        if self.is_broken_off() && next.1 == ExchangeTimer::Body && self.wants_response() {
+            next = next.min((
+                self.response_moved_at + EARLY_RESPONSE_PAUSE_MAX,
+                ExchangeTimer::Body,
+            ));
         }
-        if self.owes_continue && self.about.facts.version == Version::V11 {
+        if self.owes_continue && self.request.facts.version == HttpVersion::V11 {
             // A backend without the head can't give one.
-            let patience = if self.holds_head() {
+            let timeout = if self.holds_head() {
                 Duration::ZERO
             } else {
                 CONTINUE_AFTER
             };
-            next = next.min((self.request_moved_at + patience, Limit::Continue));
+            next = next.min((self.request_moved_at + timeout, ExchangeTimer::Continue));
         }
         if !self.side.is_empty() {
             next = next.min(reading());
-            if let (Some(raise), Progress::Body { .. }) = (self.raise_wait, &self.answer) {
-                next = next.min((raise.window_began + RAISE_WINDOW, Limit::Window));
+            if let (Some(raise), ResponseState::Body { .. }) = (self.raise_wait, &self.response) {
+                next = next.min((raise.window_began + RAISE_WINDOW, ExchangeTimer::Window));
             }
         } else if !self.outlasts_client() && self.gate.listener.behaviour.awaits_long_requests {
-            let since = self.answer_moved_at.max(self.client_seen_at);
-            next = next.min((since + READER_CHECK, Limit::Presence));
+            let since = self.response_moved_at.max(self.client_seen_at);
+            next = next.min((since + READER_CHECK, ExchangeTimer::Presence));
         }
         if self.may_be_abandoned() {
-            next = next.min((self.client_seen_at + READER_CHECK, Limit::Abandonment));
+            next = next.min((self.client_seen_at + READER_CHECK, ExchangeTimer::Abandonment));
         }
         next
     }
 
     /// A newer holder has come. It cuts the flight, or waits for the end of the answer if the flight has
     /// committed.
-    fn fence_shut(&mut self) -> Result<(), Failure<'k>> {
+    fn fence_shut(&mut self) -> Result<(), ExchangeError<'k>> {
         self.watch = None;
         if let Some(flight) = &self.flight
             && (!flight.is_committed() || self.needs_orderly_cut())
@@ -196,63 +208,65 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             return Err(match flight.may_go_on() {
                 false => self.not_owner(),
                 // Only the end of a stop cuts a flight whose fences are open.
-                true if flight.is_current() => self.cut(Cut::NotOwner),
+                true if flight.is_current() => self.cut(FlightCut::NotOwner),
                 true => self.cut(flight.cut()),
             });
         }
         let now = Instant::now();
-        self.raise_wait = Some(RaiseWait {
+        self.raise_wait = Some(WaitingHolder {
             since: now,
             window_began: now,
-            taken_before: self.taken,
+            taken_before: self.bytes_delivered,
         });
         Ok(())
     }
 
     /// This instance is no longer the owner. The backend's connection is reset, whatever it carries.
-    pub(super) fn not_owner(&mut self) -> Failure<'k> {
+    pub(super) fn not_owner(&mut self) -> ExchangeError<'k> {
         match &self.flight {
-            Some(flight) if !flight.is_committed() && flight.is_fenced_write() => self.cut(Cut::NotOwner),
-            _ => self.lose_answer("this gate stopped being the owner before the answer came"),
+            Some(flight) if !flight.is_committed() && flight.is_fenced_write() => {
+                self.cut(FlightCut::NotOwner)
+            }
+            _ => self.lose_response("this gate stopped being the owner before the answer came"),
         }
     }
 
-    fn timed_out(&mut self, limit: Limit) -> Result<(), Failure<'k>> {
+    fn timed_out(&mut self, limit: ExchangeTimer) -> Result<(), ExchangeError<'k>> {
         match limit {
-            Limit::Upload => {
+            ExchangeTimer::Upload => {
                 let detail = "the body stopped for longer than limits.idle_timeout; raise that key for uploads that pause";
-                Err(self.break_off(Answer::bad_request(408, detail)))
+                Err(self.abort_request(HttpRefusal::bad_request(408, detail)))
             }
-            Limit::Gathering => {
+            ExchangeTimer::Gathering => {
                 self.is_gathering = false;
                 Ok(())
             }
-            Limit::Head if self.backend_still_reads() => Ok(()),
-            Limit::Head | Limit::Body => {
+            ExchangeTimer::Head if self.backend_still_reads() => Ok(()),
+            ExchangeTimer::Head | ExchangeTimer::Body => {
                 if self.is_sent {
-                    self.note_duration(self.request_moved_at.elapsed());
+                    self.record_duration(self.request_moved_at.elapsed());
                 }
                 let detail = "the store's answer did not come within response_timeout";
-                Err(self.lose(Answer::new(Reason::UpstreamTimeout, detail)))
+                Err(self.lose(HttpRefusal::new(Reason::UpstreamTimeout, detail)))
             }
-            Limit::Continue => {
+            ExchangeTimer::Continue => {
                 self.owes_continue = false;
-                self.side.proceed();
+                self.side.send_continue();
                 Ok(())
             }
-            Limit::Presence if self.side.has_ended() => Err(Failure::Reset),
-            Limit::Presence => {
+            ExchangeTimer::Presence if self.side.has_ended() => Err(ExchangeError::Reset),
+            ExchangeTimer::Presence => {
                 self.client_seen_at = Instant::now();
                 Ok(())
             }
-            Limit::Abandonment => {
-                self.look_for_client();
+            ExchangeTimer::Abandonment => {
+                self.report_if_abandoned();
                 Ok(())
             }
-            Limit::Window if self.begin_next_window() => Ok(()),
-            Limit::Window => self.cut_client(CutReason::DelaysHolder),
-            Limit::Reading if self.client_still_reads() => Ok(()),
-            Limit::Reading => self.cut_client(CutReason::NotReading),
+            ExchangeTimer::Window if self.begin_next_window() => Ok(()),
+            ExchangeTimer::Window => self.cut_client(CutReason::DelaysHolder),
+            ExchangeTimer::Reading if self.client_still_reads() => Ok(()),
+            ExchangeTimer::Reading => self.cut_client(CutReason::NotReading),
         }
     }
 
@@ -265,10 +279,10 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     fn client_still_reads(&mut self) -> bool {
         let timeout = self.gate.settings.keys.limits.idle_timeout;
         self.side
-            .still_reads(&mut self.client_reader, self.answer_moved_at, timeout)
+            .still_reads(&mut self.client_reader, self.response_moved_at, timeout)
     }
 
-    fn cut_client(&mut self, reason: CutReason) -> Result<(), Failure<'k>> {
+    fn cut_client(&mut self, reason: CutReason) -> Result<(), ExchangeError<'k>> {
         self.cut_reason = Some(reason);
         self.drop_client()
     }
@@ -279,8 +293,8 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         let Some(raise) = &mut self.raise_wait else {
             return false;
         };
-        let reads_enough = self.taken - raise.taken_before >= RAISE_WINDOW_BYTES;
-        (raise.window_began, raise.taken_before) = (Instant::now(), self.taken);
+        let reads_enough = self.bytes_delivered - raise.taken_before >= RAISE_WINDOW_BYTES;
+        (raise.window_began, raise.taken_before) = (Instant::now(), self.bytes_delivered);
         reads_enough && raise.since.elapsed() < RAISE_WAIT_MAX
     }
 }

@@ -6,19 +6,19 @@ use std::io;
 use std::task::Poll;
 use std::time::Instant;
 
-use super::super::answer::Answer;
-use super::Connection;
+use super::super::gate_response::HttpRefusal;
+use super::Http1Connection;
 use crate::net::SlowReader;
-use crate::protocols::http::Limits;
+use crate::protocols::http::HttpLimits;
 use crate::wire::http1::find_head_end;
 
 /// The result of the wait.
-pub(super) enum Head {
+pub(super) enum NextHead {
     /// The inbox begins with a head of this length.
     Complete(usize),
     /// The connection ends without another request.
     Ended,
-    Refused(Box<Answer>),
+    Refused(Box<HttpRefusal>),
     SpeaksHttp2,
 }
 
@@ -28,10 +28,10 @@ const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\n";
 /// A longer read would copy the start of a large body, which can go through the kernel instead.
 const READ_MAX: usize = 16 * 1024;
 
-impl Connection<'_> {
+impl Http1Connection<'_> {
     /// Waits for a whole head in the inbox. `is_first` says that nothing has come on this connection before.
-    pub(super) async fn next_head(&mut self, mut is_first: bool) -> Head {
-        let Limits {
+    pub(super) async fn next_head(&mut self, mut is_first: bool) -> NextHead {
+        let HttpLimits {
             header_timeout,
             idle_timeout,
             max_header_bytes,
@@ -48,40 +48,40 @@ impl Connection<'_> {
             }
             let inbox = self.side.inbox.filled();
             match find_head_end(inbox, searched) {
-                Some(end) if is_first && inbox[..end] == *HTTP2_PREFACE => return Head::SpeaksHttp2,
+                Some(end) if is_first && inbox[..end] == *HTTP2_PREFACE => return NextHead::SpeaksHttp2,
                 end if end.unwrap_or(inbox.len()) > max_header_bytes => {
-                    return Head::Refused(Box::new(Answer::too_large()));
+                    return NextHead::Refused(Box::new(HttpRefusal::too_large()));
                 }
-                Some(end) => return Head::Complete(end),
+                Some(end) => return NextHead::Complete(end),
                 None => searched = inbox.len(),
             }
             let now = Instant::now();
             let idle_until = *since.get_or_insert(now) + idle_timeout;
             if inbox.is_empty() {
-                if !self.rest(idle_until).await {
-                    return Head::Ended;
+                if !self.wait_while_idle(idle_until).await {
+                    return NextHead::Ended;
                 }
             } else if !self.readable(*begun.get_or_insert(now) + header_timeout).await {
                 let detail = "the head did not come within header_timeout";
-                return Head::Refused(Box::new(Answer::bad_request(408, detail)));
+                return NextHead::Refused(Box::new(HttpRefusal::bad_request(408, detail)));
             }
             self.side.inbox.take_spare();
             match self.side.stream.try_read(&mut self.side.inbox, READ_MAX) {
                 Ok(1..) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Ok(0) | Err(_) => return Head::Ended,
+                Ok(0) | Err(_) => return NextHead::Ended,
             }
         }
     }
 
     /// Waits for the first byte of a request, without buffers. A stop may end the task meanwhile. False if
     /// the connection has to end.
-    async fn rest(&mut self, deadline: Instant) -> bool {
+    async fn wait_while_idle(&mut self, deadline: Instant) -> bool {
         for buf in [&mut self.side.inbox, &mut self.space.outbox, &mut self.side.reply] {
             buf.release();
         }
         self.side.stream.rest(true);
-        self.idle.rest();
+        self.idle.set_idle();
         // Looked up after `rest`, because a stop that came earlier has not seen this connection as idle.
         if self.serving.gate.phase.is_closed() {
             return false;
@@ -95,7 +95,7 @@ impl Connection<'_> {
                 break ready;
             }
         };
-        if !self.idle.wake() {
+        if !self.idle.begin_request() {
             return false;
         }
         self.side.stream.rest(false);

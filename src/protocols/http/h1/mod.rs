@@ -7,22 +7,22 @@ mod upload;
 
 use std::sync::Arc;
 
-use self::head::Head;
+use self::head::NextHead;
 use self::side::Http1Side;
 use super::Http;
-use super::client::{Client, PeerLink, Workspace};
-use super::side::Next;
-use crate::base::{Buf, Idle};
+use super::client::{ConnectedPeer, RequestHandler, RequestWorkspace};
+use super::side::AfterRequest;
+use crate::base::{ByteBuf, IdleFlag};
 use crate::gate::{CurrentGate, GateOnCore};
-use crate::net::{Stream, linger};
+use crate::net::{NetStream, linger};
 
 /// A connection being served.
-struct Connection<'a> {
+struct Http1Connection<'a> {
     /// The gate of the current request, or of the next one.
     serving: Arc<GateOnCore<Http>>,
-    idle: &'a Idle,
+    idle: &'a IdleFlag,
     side: Http1Side,
-    space: Workspace,
+    space: RequestWorkspace,
 }
 
 /// Serves a connection until it ends. If the client speaks HTTP/2 from its first byte on, this returns the
@@ -30,15 +30,15 @@ struct Connection<'a> {
 pub async fn serve(
     current_gate: &CurrentGate<Http>,
     serving: Arc<GateOnCore<Http>>,
-    stream: Stream,
-    peer: &mut PeerLink,
-    idle: &Idle,
-) -> Option<(Stream, Buf)> {
-    let mut connection = Connection {
+    stream: NetStream,
+    peer: &mut ConnectedPeer,
+    idle: &IdleFlag,
+) -> Option<(NetStream, ByteBuf)> {
+    let mut connection = Http1Connection {
         side: Http1Side::new(stream),
         serving,
         idle,
-        space: Workspace::default(),
+        space: RequestWorkspace::default(),
     };
     let mut is_first = true;
     let next = loop {
@@ -46,15 +46,15 @@ pub async fn serve(
         is_first = false;
         if connection.serving.is_replaced() {
             let latest = current_gate.get();
-            if !latest.gate.takes_client_of(&connection.serving.gate, peer.host) {
-                break Next::Linger;
+            if !latest.gate.accepts_client_of(&connection.serving.gate, peer.host) {
+                break AfterRequest::Linger;
             }
             connection.change_gate(latest);
         }
         if peer.is_proxied {
             connection.find_client(peer, &head);
         }
-        let mut client = Client {
+        let mut client = RequestHandler {
             gate: &connection.serving.gate,
             core: &connection.serving.core,
             peer,
@@ -62,52 +62,52 @@ pub async fn serve(
             space: &mut connection.space,
         };
         let next = match head {
-            Head::Complete(len) => {
+            NextHead::Complete(len) => {
                 client.side.begin_request(len);
                 client.handle().await
             }
-            Head::Refused(answer) => {
+            NextHead::Refused(rejection) => {
                 client.side.begin_request(0);
-                client.refuse_unread(*answer).await
+                client.refuse_unread(*rejection).await
             }
-            Head::Ended => Next::Close,
-            Head::SpeaksHttp2 => return Some((connection.side.stream, connection.side.inbox)),
+            NextHead::Ended => AfterRequest::Close,
+            NextHead::SpeaksHttp2 => return Some((connection.side.stream, connection.side.inbox)),
         };
-        if next != Next::Request {
+        if next != AfterRequest::Request {
             break next;
         }
     };
     let Http1Side { stream, inbox, .. } = connection.side;
     match next {
-        Next::Reset => stream.reset(),
-        Next::Close if inbox.is_empty() => stream.close(),
+        AfterRequest::Reset => stream.reset(),
+        AfterRequest::Close if inbox.is_empty() => stream.close(),
         // If bytes were left unread, a close would become a reset, and the client might lose its answer.
-        Next::Close | Next::Linger | Next::Request => {
+        AfterRequest::Close | AfterRequest::Linger | AfterRequest::Request => {
             linger::close(stream, &mut connection.space.alarm).await
         }
     }
     None
 }
 
-impl Connection<'_> {
+impl Http1Connection<'_> {
     /// A proxy can send the requests of many clients on one connection.
-    fn find_client(&mut self, peer: &mut PeerLink, head: &Head) {
+    fn find_client(&mut self, peer: &mut ConnectedPeer, head: &NextHead) {
         let head = match head {
-            Head::Complete(len) => &self.side.inbox.filled()[..*len],
-            Head::Ended | Head::Refused(_) | Head::SpeaksHttp2 => &[],
+            NextHead::Complete(len) => &self.side.inbox.filled()[..*len],
+            NextHead::Ended | NextHead::Refused(_) | NextHead::SpeaksHttp2 => &[],
         };
         let previous = peer.address;
         peer.find_client(&self.serving.gate, head);
         if peer.address != previous {
             // The store may have authenticated a connection for the previous client.
-            self.space.leave();
+            self.space.reset();
         }
     }
 
     /// The next request falls under a new configuration.
     fn change_gate(&mut self, serving: Arc<GateOnCore<Http>>) {
         if serving.gate.listener.upstream.url != self.serving.gate.listener.upstream.url {
-            self.space.leave();
+            self.space.reset();
         }
         self.serving = serving;
     }

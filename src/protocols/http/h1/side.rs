@@ -5,17 +5,18 @@ use std::io::{self, Write as _};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use super::super::Gate;
-use super::super::answer::{Answer, Reply};
-use super::super::request::Facts;
-use super::super::side::{ClientSide, Pulled, Wire};
-use super::super::spliced::{Spliced, Unread};
-use super::upload::Upload;
-use crate::base::Buf;
+use super::super::HttpGate;
+use super::super::gate_response::{GateResponse, HttpRefusal};
+use super::super::request::RequestFacts;
+use super::super::side::{ClientSide, PullOutcome, UpgradedConnection};
+use super::super::spliced::{SplicedPiece, UnreadBody};
+use super::upload::Http1Upload;
+use crate::base::ByteBuf;
 use crate::base::buf::{BUF_MAX, BUF_MIN};
-use crate::net::{SlowReader, Stream};
+use crate::net::{NetStream, SlowReader};
 use crate::wire::http1::{
-    Framing, ResponseHead, ResponseOptions, Version, write_chunk, write_last_chunk, write_response_head,
+    BodyFraming, HttpVersion, ResponseHead, ResponseOptions, write_chunk, write_last_chunk,
+    write_response_head,
 };
 
 /// How many bytes of an answer wait in the gate for a slow client.
@@ -26,34 +27,34 @@ const CHUNKS_MAX: usize = 32 * 1024;
 /// A client connection that speaks HTTP/1.1.
 #[derive(Debug)]
 pub struct Http1Side {
-    pub stream: Stream,
+    pub stream: NetStream,
     /// Bytes from the client.
-    pub inbox: Buf,
+    pub inbox: ByteBuf,
     /// Bytes for the client.
-    pub reply: Buf,
+    pub reply: ByteBuf,
     /// The piece of the answer that follows `reply`.
-    spliced: Spliced,
+    spliced: SplicedPiece,
     /// The inbox begins with the head of the current request, of this length. Zero once the head was dropped.
     head_len: usize,
     /// `None` while the head is judged.
-    upload: Option<Upload>,
-    version: Version,
+    upload: Option<Http1Upload>,
+    version: HttpVersion,
     /// How the body of the current answer is framed.
-    framing: Framing,
+    framing: BodyFraming,
 }
 
 impl Http1Side {
     /// A connection that has carried no request.
-    pub fn new(stream: Stream) -> Http1Side {
+    pub fn new(stream: NetStream) -> Http1Side {
         Http1Side {
             stream,
-            inbox: Buf::default(),
-            reply: Buf::default(),
-            spliced: Spliced::default(),
+            inbox: ByteBuf::default(),
+            reply: ByteBuf::default(),
+            spliced: SplicedPiece::default(),
             head_len: 0,
             upload: None,
-            version: Version::V11,
-            framing: Framing::None,
+            version: HttpVersion::V11,
+            framing: BodyFraming::None,
         }
     }
 
@@ -61,10 +62,10 @@ impl Http1Side {
     pub fn begin_request(&mut self, head_len: usize) {
         self.head_len = head_len;
         self.upload = None;
-        self.version = Version::V11;
+        self.version = HttpVersion::V11;
     }
 
-    fn write_head(&mut self, head: &ResponseHead<'_, '_>, close: bool, body: Framing) {
+    fn write_head(&mut self, head: &ResponseHead<'_, '_>, close: bool, body: BodyFraming) {
         self.reply.take_spare();
         let client = self.version;
         let options = ResponseOptions { client, close, body };
@@ -77,16 +78,16 @@ impl ClientSide for Http1Side {
         &self.inbox.filled()[..self.head_len]
     }
 
-    fn has_come(&self, framing: Framing) -> bool {
+    fn has_come(&self, framing: BodyFraming) -> bool {
         match framing {
-            Framing::Length(length) => length <= (self.inbox.len() - self.head_len) as u64,
+            BodyFraming::Length(length) => length <= (self.inbox.len() - self.head_len) as u64,
             _ => framing.is_empty(),
         }
     }
 
-    fn body_at_hand(&self, framing: Framing) -> Option<&[u8]> {
+    fn body_at_hand(&self, framing: BodyFraming) -> Option<&[u8]> {
         match framing {
-            Framing::Length(length) => {
+            BodyFraming::Length(length) => {
                 self.inbox.filled()[self.head_len..].get(..usize::try_from(length).ok()?)
             }
             _ => framing.is_empty().then_some(&[]),
@@ -97,13 +98,18 @@ impl ClientSide for Http1Side {
         self.upload.as_ref()?.first_byte
     }
 
-    fn open(&mut self, facts: &Facts, outbox: &mut Buf, gate: &Gate) -> Result<(), Answer> {
+    fn open(
+        &mut self,
+        facts: &RequestFacts,
+        outbox: &mut ByteBuf,
+        gate: &HttpGate,
+    ) -> Result<(), HttpRefusal> {
         self.version = facts.version;
         if !facts.is_repeatable() {
             self.forget_head();
         }
         let settings = &gate.settings;
-        let upload = Upload::new(facts.framing, settings.keys.limits.max_header_bytes);
+        let upload = Http1Upload::new(facts.framing, settings.keys.limits.max_header_bytes);
         let upload = self.upload.insert(upload);
         upload.feed(&mut self.inbox, outbox, settings)?;
         // The next request of this core then finds the memory in the processor's cache.
@@ -117,39 +123,39 @@ impl ClientSide for Http1Side {
         self.inbox.consume(std::mem::take(&mut self.head_len));
     }
 
-    fn pull(&mut self, outbox: &mut Buf, gate: &Gate) -> Result<Pulled, Answer> {
+    fn pull(&mut self, outbox: &mut ByteBuf, gate: &HttpGate) -> Result<PullOutcome, HttpRefusal> {
         let settings = &gate.settings;
         let Some(upload) = self.upload.as_mut().filter(|upload| !upload.is_done()) else {
-            return Ok(Pulled::Blocked);
+            return Ok(PullOutcome::Blocked);
         };
         let before = outbox.len();
         if !self.inbox.is_empty() {
             // The outbox was full when these bytes came. The client may be waiting for an answer to them.
             upload.feed(&mut self.inbox, outbox, settings)?;
             if upload.is_done() || outbox.len() > before {
-                return Ok(Pulled::Moved);
+                return Ok(PullOutcome::Moved);
             }
         }
-        let straight = upload.straight();
-        let is_straight = straight > 0 && self.inbox.is_empty();
-        let read = if is_straight {
-            self.stream.try_read(outbox, straight)
+        let direct_max = upload.direct_read_max();
+        let is_direct = direct_max > 0 && self.inbox.is_empty();
+        let read = if is_direct {
+            self.stream.try_read(outbox, direct_max)
         } else {
             self.inbox.take_spare_up_to(CHUNKS_MAX);
             self.stream.try_read(&mut self.inbox, CHUNKS_MAX)
         };
         match read {
-            Ok(1..) if is_straight => upload.took_straight(&outbox.filled()[before..]),
+            Ok(1..) if is_direct => upload.record_direct_read(&outbox.filled()[before..]),
             Ok(1..) => upload.feed(&mut self.inbox, outbox, settings)?,
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Pulled::Blocked),
-            Ok(0) | Err(_) => return Ok(Pulled::Gone),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(PullOutcome::Blocked),
+            Ok(0) | Err(_) => return Ok(PullOutcome::Gone),
         }
-        Ok(Pulled::Moved)
+        Ok(PullOutcome::Moved)
     }
 
-    fn unread(&mut self) -> Option<Unread<'_>> {
+    fn unread(&mut self) -> Option<UnreadBody<'_>> {
         let upload = self.upload.as_mut().filter(|_| self.inbox.is_empty())?;
-        Some(Unread {
+        Some(UnreadBody {
             stream: &self.stream,
             body: &mut upload.body,
         })
@@ -167,14 +173,14 @@ impl ClientSide for Http1Side {
     }
 
     fn is_whole(&self) -> bool {
-        self.upload.as_ref().is_some_and(Upload::is_done)
+        self.upload.as_ref().is_some_and(Http1Upload::is_done)
     }
 
-    fn skip(&mut self, facts: &Facts, gate: &Gate) -> bool {
+    fn skip(&mut self, facts: &RequestFacts, gate: &HttpGate) -> bool {
         self.version = facts.version;
         self.forget_head();
         let trailer_bytes_max = gate.settings.keys.limits.max_header_bytes;
-        let new = || Upload::new(facts.framing, trailer_bytes_max);
+        let new = || Http1Upload::new(facts.framing, trailer_bytes_max);
         self.upload.get_or_insert_with(new).skip(&mut self.inbox)
     }
 
@@ -187,18 +193,18 @@ impl ClientSide for Http1Side {
         self.stream.has_ended()
     }
 
-    fn left(&mut self) -> impl Future<Output = ()> + Send {
+    fn wait_until_gone(&mut self) -> impl Future<Output = ()> + Send {
         self.stream.left()
     }
 
-    fn hint(&mut self, head: &ResponseHead<'_, '_>) {
+    fn send_interim_response(&mut self, head: &ResponseHead<'_, '_>) {
         // HTTP/1.0 has no interim answers.
-        if self.version == Version::V11 {
-            self.write_head(head, false, Framing::None);
+        if self.version == HttpVersion::V11 {
+            self.write_head(head, false, BodyFraming::None);
         }
     }
 
-    fn proceed(&mut self) {
+    fn send_continue(&mut self) {
         self.reply.take_spare();
         let out = self.reply.end();
         out.extend_from_slice(b"HTTP/1.1 100 Continue\r\n\r\n");
@@ -206,24 +212,24 @@ impl ClientSide for Http1Side {
 
     fn begin(&mut self, head: &ResponseHead<'_, '_>, keep: bool) -> bool {
         self.framing = head.framing_for(self.version);
-        let keep = keep && self.framing != Framing::UntilClose;
+        let keep = keep && self.framing != BodyFraming::UntilClose;
         self.write_head(head, !keep && head.status != 101, self.framing);
         keep
     }
 
-    fn straight(&mut self) -> Option<&mut Buf> {
-        matches!(self.framing, Framing::Length(_)).then(|| {
+    fn direct_buffer(&mut self) -> Option<&mut ByteBuf> {
+        matches!(self.framing, BodyFraming::Length(_)).then(|| {
             self.reply.take_spare();
             &mut self.reply
         })
     }
 
-    fn splice(&mut self, from: Unread<'_>) -> Option<io::Result<usize>> {
+    fn splice(&mut self, from: UnreadBody<'_>) -> Option<io::Result<usize>> {
         self.spliced.read(
             from,
             &self.stream,
             &mut self.reply,
-            self.framing == Framing::Chunked,
+            self.framing == BodyFraming::Chunked,
             usize::MAX,
         )
     }
@@ -231,19 +237,19 @@ impl ClientSide for Http1Side {
     fn put(&mut self, payload: &[u8]) {
         let out = self.reply.end();
         match self.framing {
-            Framing::Chunked => write_chunk(out, payload),
+            BodyFraming::Chunked => write_chunk(out, payload),
             _ => out.extend_from_slice(payload),
         }
     }
 
     fn finish(&mut self, trailers: &[u8]) {
-        if self.framing == Framing::Chunked {
+        if self.framing == BodyFraming::Chunked {
             write_last_chunk(self.reply.end(), trailers);
         }
-        self.framing = Framing::None;
+        self.framing = BodyFraming::None;
     }
 
-    fn say(&mut self, reply: Reply, keep: bool) {
+    fn put_gate_response(&mut self, reply: GateResponse, keep: bool) {
         self.reply.clear();
         self.reply.take_spare();
         let out = self.reply.end();
@@ -254,12 +260,12 @@ impl ClientSide for Http1Side {
         }
         match (keep, self.version) {
             (false, _) => out.extend_from_slice(b"Connection: close\r\n"),
-            (true, Version::V10) => out.extend_from_slice(b"Connection: keep-alive\r\n"),
-            (true, Version::V11) => {}
+            (true, HttpVersion::V10) => out.extend_from_slice(b"Connection: keep-alive\r\n"),
+            (true, HttpVersion::V11) => {}
         }
         out.extend_from_slice(b"\r\n");
         out.extend_from_slice(&reply.body);
-        self.framing = Framing::None;
+        self.framing = BodyFraming::None;
     }
 
     fn has_room(&self) -> bool {
@@ -283,7 +289,7 @@ impl ClientSide for Http1Side {
         let was_full = self.reply.len() == self.reply.capacity();
         let taken = self.stream.try_write(self.reply.filled())?;
         self.reply.consume(taken);
-        if was_full && self.framing != Framing::None && self.spliced.is_empty() {
+        if was_full && self.framing != BodyFraming::None && self.spliced.is_empty() {
             self.reply.grow_for_a_stream(BUF_MAX);
         }
         Ok(taken)
@@ -297,13 +303,13 @@ impl ClientSide for Http1Side {
         reader.client_reads(self.stream.tcp_info(), timeout)
     }
 
-    fn forget_answer(&mut self) {
-        self.spliced = Spliced::default();
+    fn discard_response(&mut self) {
+        self.spliced = SplicedPiece::default();
         self.reply.clear();
     }
 
-    fn wire(&mut self) -> Option<Wire<'_>> {
-        Some(Wire {
+    fn upgraded(&mut self) -> Option<UpgradedConnection<'_>> {
+        Some(UpgradedConnection {
             stream: &mut self.stream,
             inbox: &mut self.inbox,
             reply: &mut self.reply,

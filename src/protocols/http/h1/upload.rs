@@ -1,17 +1,17 @@
 //! Moves a request's body from the inbox to the outbox. Chunks are written anew, without extensions, so that
 //! the backend reads the body exactly as the gate has read it.
 
-use super::super::answer::Answer;
+use super::super::gate_response::HttpRefusal;
 use crate::base::buf::{BUF_MAX, BUF_MIN};
-use crate::base::{Buf, Reason};
-use crate::protocols::http::Settings;
+use crate::base::{ByteBuf, Reason};
+use crate::protocols::http::HttpSettings;
 use crate::wire::http1::{
-    BodyError, BodyReader, Framing, Piece, trailer_fields, write_chunk, write_last_chunk,
+    BodyFraming, BodyFramingError, BodyPiece, BodyReader, trailer_fields, write_chunk, write_last_chunk,
 };
 
 /// A request's body on its way.
 #[derive(Debug)]
-pub struct Upload {
+pub struct Http1Upload {
     pub body: BodyReader,
     pub is_chunked: bool,
     pub first_byte: Option<u8>,
@@ -19,12 +19,12 @@ pub struct Upload {
     is_malformed: bool,
 }
 
-impl Upload {
+impl Http1Upload {
     /// A body that has not begun. Its trailers may have `trailer_bytes_max` bytes.
-    pub fn new(framing: Framing, trailer_bytes_max: usize) -> Upload {
-        Upload {
+    pub fn new(framing: BodyFraming, trailer_bytes_max: usize) -> Http1Upload {
+        Http1Upload {
             body: BodyReader::new(framing, trailer_bytes_max),
-            is_chunked: framing == Framing::Chunked,
+            is_chunked: framing == BodyFraming::Chunked,
             first_byte: None,
             is_malformed: false,
         }
@@ -36,7 +36,7 @@ impl Upload {
     }
 
     /// How many bytes may be read directly into the outbox. Zero for chunks.
-    pub fn straight(&self) -> usize {
+    pub fn direct_read_max(&self) -> usize {
         let left = self.body.remaining().unwrap_or(0);
         // The first read is short, because the rest can be spliced once the first byte is known.
         let max = self.first_byte.map_or(BUF_MIN, |_| usize::MAX);
@@ -44,27 +44,37 @@ impl Upload {
     }
 
     /// Notes bytes that were read directly into the outbox.
-    pub fn took_straight(&mut self, bytes: &[u8]) {
+    pub fn record_direct_read(&mut self, bytes: &[u8]) {
         self.first_byte = self.first_byte.or(bytes.first().copied());
         let piece = self.body.next(bytes);
-        debug_assert!(matches!(piece, Ok(Piece::Data { skip: 0, len }) if len == bytes.len()));
+        debug_assert!(matches!(piece, Ok(BodyPiece::Data { skip: 0, len }) if len == bytes.len()));
     }
 
     /// Moves what the inbox has of the body to the outbox.
     ///
     /// # Errors
     /// The body is malformed, or has a token in its trailers.
-    pub fn feed(&mut self, inbox: &mut Buf, outbox: &mut Buf, settings: &Settings) -> Result<(), Answer> {
+    pub fn feed(
+        &mut self,
+        inbox: &mut ByteBuf,
+        outbox: &mut ByteBuf,
+        settings: &HttpSettings,
+    ) -> Result<(), HttpRefusal> {
         let fed = self.try_feed(inbox, outbox, settings);
         self.is_malformed |= fed.is_err();
         fed
     }
 
-    fn try_feed(&mut self, inbox: &mut Buf, outbox: &mut Buf, settings: &Settings) -> Result<(), Answer> {
+    fn try_feed(
+        &mut self,
+        inbox: &mut ByteBuf,
+        outbox: &mut ByteBuf,
+        settings: &HttpSettings,
+    ) -> Result<(), HttpRefusal> {
         while !self.body.is_done() && outbox.len() < BUF_MAX {
             let out = outbox.end();
             match self.body.next(inbox.filled()).map_err(malformed)? {
-                Piece::Data { skip, len } => {
+                BodyPiece::Data { skip, len } => {
                     let payload = &inbox.filled()[skip..skip + len];
                     self.first_byte = self.first_byte.or(payload.first().copied());
                     match self.is_chunked {
@@ -73,11 +83,11 @@ impl Upload {
                     }
                     inbox.consume(skip + len);
                 }
-                Piece::NeedMore { skip } => {
+                BodyPiece::NeedMore { skip } => {
                     inbox.consume(skip);
                     return Ok(());
                 }
-                Piece::End { consumed, trailers } => {
+                BodyPiece::End { consumed, trailers } => {
                     let trailers = &inbox.filled()[trailers];
                     trailer_fields(trailers).try_for_each(|(name, _)| settings.check_trailer(name))?;
                     write_last_chunk(out, trailers);
@@ -90,12 +100,12 @@ impl Upload {
 
     /// Takes the body of a refused request off the inbox. False if more of it is to come, or if it is
     /// malformed.
-    pub fn skip(&mut self, inbox: &mut Buf) -> bool {
+    pub fn skip(&mut self, inbox: &mut ByteBuf) -> bool {
         while !self.body.is_done() && !self.is_malformed {
             match self.body.next(inbox.filled()) {
-                Ok(Piece::Data { skip, len }) => inbox.consume(skip + len),
-                Ok(Piece::End { consumed, .. }) => inbox.consume(consumed),
-                Ok(Piece::NeedMore { skip }) => {
+                Ok(BodyPiece::Data { skip, len }) => inbox.consume(skip + len),
+                Ok(BodyPiece::End { consumed, .. }) => inbox.consume(consumed),
+                Ok(BodyPiece::NeedMore { skip }) => {
                     inbox.consume(skip);
                     return false;
                 }
@@ -106,6 +116,6 @@ impl Upload {
     }
 }
 
-fn malformed(error: BodyError) -> Answer {
-    Answer::new(Reason::BadRequest, error.to_string())
+fn malformed(error: BodyFramingError) -> HttpRefusal {
+    HttpRefusal::new(Reason::BadRequest, error.to_string())
 }

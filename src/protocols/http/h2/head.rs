@@ -6,8 +6,8 @@ use http::header::{CONTENT_LENGTH, COOKIE, HOST, HeaderName};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method};
 
-use super::super::answer::Answer;
-use crate::wire::http1::Framing;
+use super::super::gate_response::HttpRefusal;
+use crate::wire::http1::BodyFraming;
 
 /// Fields that are not allowed in HTTP/2 (RFC 9113, 8.2.2). The h2 crate refuses most of them.
 const CONNECTION_FIELDS: [&str; 5] = [
@@ -23,7 +23,7 @@ const CONNECTION_FIELDS: [&str; 5] = [
 ///
 /// # Errors
 /// The head is malformed.
-pub fn write_head(out: &mut Vec<u8>, parts: &Parts, is_bodiless: bool) -> Result<Framing, Answer> {
+pub fn write_head(out: &mut Vec<u8>, parts: &Parts, is_bodiless: bool) -> Result<BodyFraming, HttpRefusal> {
     let uri = &parts.uri;
     let framing = framing(&parts.headers, is_bodiless)?;
     out.extend_from_slice(parts.method.as_str().as_bytes());
@@ -45,9 +45,11 @@ pub fn write_head(out: &mut Vec<u8>, parts: &Parts, is_bodiless: bool) -> Result
     out.extend_from_slice(b" HTTP/1.1\r\n");
     write_host(out, parts)?;
     write_fields(out, &parts.headers)?;
-    if framing == Framing::Chunked {
+    if framing == BodyFraming::Chunked {
         field(out, "transfer-encoding", b"chunked");
-    } else if framing == Framing::None && matches!(parts.method, Method::PUT | Method::POST | Method::PATCH) {
+    } else if framing == BodyFraming::None
+        && matches!(parts.method, Method::PUT | Method::POST | Method::PATCH)
+    {
         // Some servers require a length for these methods.
         field(out, "content-length", b"0");
     }
@@ -56,21 +58,21 @@ pub fn write_head(out: &mut Vec<u8>, parts: &Parts, is_bodiless: bool) -> Result
 }
 
 /// The h2 crate checks that the body has this length. `parse_request` checks that there is only one length.
-fn framing(headers: &HeaderMap, is_bodiless: bool) -> Result<Framing, Answer> {
+fn framing(headers: &HeaderMap, is_bodiless: bool) -> Result<BodyFraming, HttpRefusal> {
     match headers.get(CONTENT_LENGTH) {
         Some(value) => std::str::from_utf8(value.as_bytes())
             .ok()
             .filter(|text| text.bytes().all(|b| b.is_ascii_digit()))
             .and_then(|text| text.parse().ok())
-            .map(Framing::Length)
+            .map(BodyFraming::Length)
             .ok_or_else(|| bad("the content-length is not a number")),
-        None if is_bodiless => Ok(Framing::None),
-        None => Ok(Framing::Chunked),
+        None if is_bodiless => Ok(BodyFraming::None),
+        None => Ok(BodyFraming::Chunked),
     }
 }
 
 /// Writes `:authority` or the `host` field. If both are there, they must be equal (RFC 9113, 8.3.1).
-fn write_host(out: &mut Vec<u8>, parts: &Parts) -> Result<(), Answer> {
+fn write_host(out: &mut Vec<u8>, parts: &Parts) -> Result<(), HttpRefusal> {
     let authority = parts.uri.authority().map(|a| a.as_str().as_bytes());
     let mut hosts = parts.headers.get_all(HOST).iter().map(|value| value.as_bytes());
     match (authority, hosts.next(), hosts.next()) {
@@ -86,7 +88,7 @@ fn write_host(out: &mut Vec<u8>, parts: &Parts) -> Result<(), Answer> {
     }
 }
 
-fn write_fields(out: &mut Vec<u8>, headers: &HeaderMap) -> Result<(), Answer> {
+fn write_fields(out: &mut Vec<u8>, headers: &HeaderMap) -> Result<(), HttpRefusal> {
     if headers.values().any(|value| has_outer_space(value.as_bytes())) {
         return Err(bad("a field's value begins or ends with space"));
     }
@@ -141,23 +143,24 @@ fn field(out: &mut Vec<u8>, name: &str, value: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-fn bad(detail: &str) -> Answer {
-    Answer::bad_request(400, detail)
+fn bad(detail: &str) -> HttpRefusal {
+    HttpRefusal::bad_request(400, detail)
 }
 
 #[cfg(test)]
 mod tests {
     use super::write_head;
-    use crate::wire::http1::{Framing, HeaderStorage, parse_request};
+    use crate::wire::http1::{BodyFraming, HeaderStorage, parse_request};
     use http::Request;
 
-    fn written(request: http::request::Builder, is_bodiless: bool) -> Result<(String, Framing), String> {
+    fn written(request: http::request::Builder, is_bodiless: bool) -> Result<(String, BodyFraming), String> {
         let (parts, ()) = request
             .body(())
             .expect("the test's request can be built")
             .into_parts();
         let mut out = Vec::new();
-        let framing = write_head(&mut out, &parts, is_bodiless).map_err(|answer| answer.refusal.detail)?;
+        let framing =
+            write_head(&mut out, &parts, is_bodiless).map_err(|response| response.refusal.detail)?;
         Ok((String::from_utf8(out).expect("the test's head is text"), framing))
     }
 
@@ -174,9 +177,9 @@ mod tests {
             "PUT /b/k%20x?partNumber=1 HTTP/1.1\r\nhost: store.test:9000\r\nfencing-token: 34\r\ncookie: a=1; b=2\r\n\
              x-amz-date: 20261129T000000Z\r\ntransfer-encoding: chunked\r\n\r\n"
         );
-        assert_eq!(framing, Framing::Chunked);
+        assert_eq!(framing, BodyFraming::Chunked);
         let read = parse_request(head.as_bytes(), &mut HeaderStorage::new()).map(|head| head.framing);
-        assert_eq!(read, Ok(Framing::Chunked));
+        assert_eq!(read, Ok(BodyFraming::Chunked));
     }
 
     #[test]
@@ -213,7 +216,7 @@ mod tests {
     fn an_empty_put_says_that_it_is_empty() {
         let (head, framing) = written(Request::put("http://a.test/r"), true).unwrap();
         assert!(head.ends_with("content-length: 0\r\n\r\n"), "{head}");
-        assert_eq!(framing, Framing::None);
+        assert_eq!(framing, BodyFraming::None);
         let (head, _) = written(Request::delete("http://a.test/r"), true).unwrap();
         assert!(!head.contains("content-length"), "{head}");
     }

@@ -3,18 +3,18 @@
 //!
 //! `side.rs` is a stream as the rest of the gate sees it, and `head.rs` writes its head as HTTP/1.1.
 //! `fields.rs` translates the other fields.
-//! `socket.rs` collects what the streams send. `heads.rs` and `table.rs` look at what the client sends.
-//! `share.rs` and `queue.rs` bound the memory of a connection.
+//! `socket.rs` collects what the streams send. `frame_scanner.rs` and `hpack.rs` look at what the client sends.
+//! `budget.rs` and `queue.rs` bound the memory of a connection.
 
+mod budget;
 mod fields;
+mod frame_scanner;
 mod head;
-mod heads;
+mod hpack;
 mod queue;
-mod share;
 mod side;
 mod socket;
 mod streams;
-mod table;
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -29,23 +29,23 @@ use h2::{Reason, RecvStream};
 use http::Request;
 use tokio::task::coop::has_budget_remaining;
 
-use self::heads::Heads;
-use self::queue::Piece;
-use self::share::{STREAMS_MAX, Share, Windows};
+use self::budget::{ConnectionBudget, FlowWindows, STREAMS_MAX};
+use self::frame_scanner::FrameScanner;
+use self::queue::QueuedData;
 use self::side::Http2Side;
-use self::socket::Socket;
-use self::streams::{Running, Streams};
-use super::answer::Answer;
-use super::client::{Client, PeerLink};
-use super::side::Next;
-use super::{Gate, Http};
-use crate::base::{self, Buf};
+use self::socket::CoalescingSocket;
+use self::streams::{StreamFuture, StreamFutures};
+use super::client::{ConnectedPeer, RequestHandler};
+use super::gate_response::HttpRefusal;
+use super::side::AfterRequest;
+use super::{Http, HttpGate};
+use crate::base::{self, ByteBuf};
 use crate::gate::{CurrentGate, GateOnCore};
-use crate::net::{Alarm, Duplex, SlowReader, Stream};
+use crate::net::{AsyncIoAdapter, DeadlineTimer, NetStream, SlowReader};
 use crate::observe::CutReason;
-use crate::wire::http1::Framing;
+use crate::wire::http1::BodyFraming;
 
-/// How many bytes of an answer the h2 crate may keep for a stream. `share.rs` gives it less.
+/// How many bytes of an answer the h2 crate may keep for a stream. `budget.rs` gives it less.
 const SEND_BUFFER_MAX: usize = 1024 * 1024;
 /// How much memory small frames may take, beyond their bytes, until their streams have read them.
 const SMALL_FRAMES_MAX: usize = 512 * 1024;
@@ -57,18 +57,23 @@ const FIELD_OVERHEAD: usize = 32;
 /// `parse_request` takes so many fields.
 const FIELDS_MAX: usize = 1000;
 /// How long a client may take to close a connection after it was told to.
-const GOODBYE_MAX: Duration = Duration::from_secs(5);
+const GOAWAY_GRACE: Duration = Duration::from_secs(5);
 
-type Connection = h2::server::Connection<Socket, Piece>;
+type H2ServerConnection = h2::server::Connection<CoalescingSocket, QueuedData>;
 
 /// Serves a connection until it ends. `inbox` holds the bytes that have come.
-pub async fn serve(current_gate: CurrentGate<Http>, stream: Stream, inbox: Buf, peer: Arc<PeerLink>) {
+pub async fn serve(
+    current_gate: CurrentGate<Http>,
+    stream: NetStream,
+    inbox: ByteBuf,
+    peer: Arc<ConnectedPeer>,
+) {
     let gate = Arc::clone(&current_gate.get().gate);
     let limits = &gate.settings.keys.limits;
     // Larger than `max_header_bytes`, so that a client that sends a little too much gets an answer that says
     // so.
     let head_max = limits.max_header_bytes.saturating_mul(2) + FIELDS_MAX * FIELD_OVERHEAD;
-    let (stream_window, window) = Windows::FIRST;
+    let (stream_window, window) = FlowWindows::FIRST;
     let mut builder = Builder::new();
     builder
         .max_concurrent_streams(STREAMS_MAX)
@@ -77,7 +82,7 @@ pub async fn serve(current_gate: CurrentGate<Http>, stream: Stream, inbox: Buf, 
         .max_header_list_size(u32::try_from(head_max).unwrap_or(u32::MAX))
         .max_send_buffer_size(SEND_BUFFER_MAX)
         .data_frame_budget(SMALL_FRAMES_MAX);
-    let socket = Socket::new(Duplex::new(stream, inbox), Heads::new(head_max));
+    let socket = CoalescingSocket::new(AsyncIoAdapter::new(stream, inbox), FrameScanner::new(head_max));
     let mut handshake = pin!(builder.handshake(socket.clone()));
     let handshake = poll_fn(|cx| {
         let shaken = handshake.as_mut().poll(cx);
@@ -91,21 +96,21 @@ pub async fn serve(current_gate: CurrentGate<Http>, stream: Stream, inbox: Buf, 
         Err(_elapsed) => return CutReason::LateHead.log(&gate.listener.name, peer.address),
     };
     let now = Instant::now();
-    let served = Served {
+    let served = Http2Connection {
         current_gate,
         gate: Arc::clone(&gate),
         peer,
-        share: Arc::new(Share::new(socket.downgrade())),
+        budget: Arc::new(ConnectionBudget::new(socket.downgrade())),
         socket,
-        windows: Windows::new(now),
-        streams: Streams::new(),
+        windows: FlowWindows::new(now),
+        streams: StreamFutures::new(),
         reads_first: false,
         opened: 0,
         reset: 0,
-        alarm: Alarm::default(),
+        alarm: DeadlineTimer::default(),
         idle_since: now,
         reader: SlowReader::default(),
-        goodbye: false,
+        has_sent_goaway: false,
         is_cut: false,
         is_outdated: false,
     };
@@ -113,36 +118,36 @@ pub async fn serve(current_gate: CurrentGate<Http>, stream: Stream, inbox: Buf, 
 }
 
 /// A connection being served.
-struct Served {
+struct Http2Connection {
     current_gate: CurrentGate<Http>,
     /// The gate of the latest request. Its time limits hold for the connection.
-    gate: Arc<Gate>,
-    peer: Arc<PeerLink>,
-    socket: Socket,
-    share: Arc<Share>,
-    windows: Windows,
-    streams: Streams,
+    gate: Arc<HttpGate>,
+    peer: Arc<ConnectedPeer>,
+    socket: CoalescingSocket,
+    budget: Arc<ConnectionBudget>,
+    windows: FlowWindows,
+    streams: StreamFutures,
     /// The streams have used up the task's last turn, so the next one begins with the client's frames.
     reads_first: bool,
     /// How many streams the client has opened.
     opened: u64,
     /// How many of them it has reset.
     reset: u64,
-    alarm: Alarm,
+    alarm: DeadlineTimer,
     /// When the last stream ended.
     idle_since: Instant,
     /// The ends of the last answers may still be on their way after that.
     reader: SlowReader,
     /// The client was told that the connection ends.
-    goodbye: bool,
+    has_sent_goaway: bool,
     /// The client has reset too many streams.
     is_cut: bool,
     /// After a reload, the client would not get in as it did.
     is_outdated: bool,
 }
 
-impl Served {
-    async fn run(mut self, mut connection: Connection) {
+impl Http2Connection {
+    async fn run(mut self, mut connection: H2ServerConnection) {
         let gate = Arc::clone(&self.gate);
         let mut closed = pin!(gate.phase.closed());
         let mut seen = None;
@@ -163,7 +168,7 @@ impl Served {
     }
 
     /// Ready once the connection is over.
-    fn poll(&mut self, cx: &mut Context<'_>, connection: &mut Connection) -> Poll<()> {
+    fn poll(&mut self, cx: &mut Context<'_>, connection: &mut H2ServerConnection) -> Poll<()> {
         if !std::mem::take(&mut self.reads_first) {
             self.run_streams(cx, connection);
             self.reads_first = !has_budget_remaining();
@@ -174,7 +179,10 @@ impl Served {
                     Some(Ok((request, respond))) => self.begin(request, respond),
                     Some(Err(error)) => {
                         tracing::debug!(%error, "an HTTP/2 connection ends");
-                        if error.get_io().is_some_and(|error| error.kind() == heads::REFUSED) {
+                        if error
+                            .get_io()
+                            .is_some_and(|error| error.kind() == frame_scanner::REFUSED)
+                        {
                             self.log_cut(CutReason::BadHead);
                         } else if error.is_library() {
                             self.log_cut(CutReason::BadFrames);
@@ -184,10 +192,10 @@ impl Served {
                     None => return Poll::Ready(()),
                 }
             }
-            let mut changed = self.share.reopen_windows();
+            let mut changed = self.budget.reopen_windows();
             changed |= self.run_streams(cx, connection);
             changed |= self.resize(connection);
-            if !self.goodbye && self.must_end() {
+            if !self.has_sent_goaway && self.must_end() {
                 self.send_goaway(connection);
                 changed = true;
             }
@@ -200,7 +208,7 @@ impl Served {
             tracing::debug!(%error, "an HTTP/2 connection broke");
             return Poll::Ready(());
         }
-        self.poll_late(cx, connection)
+        self.poll_timeouts(cx, connection)
     }
 
     /// Whether the client has to be told that the connection ends.
@@ -210,18 +218,18 @@ impl Served {
         self.is_outdated || self.gate.phase.is_closed() || is_between && self.gate.phase.is_draining()
     }
 
-    fn send_goaway(&mut self, connection: &mut Connection) {
+    fn send_goaway(&mut self, connection: &mut H2ServerConnection) {
         connection.graceful_shutdown();
-        self.goodbye = true;
+        self.has_sent_goaway = true;
         self.idle_since = Instant::now();
     }
 
     /// Ready if the client has taken too long for a head, or to close the connection. An idle client is told
     /// that the connection ends.
-    fn poll_late(&mut self, cx: &mut Context<'_>, connection: &mut Connection) -> Poll<()> {
+    fn poll_timeouts(&mut self, cx: &mut Context<'_>, connection: &mut H2ServerConnection) -> Poll<()> {
         let limits = &self.gate.settings.keys.limits;
-        let idle = self.streams.is_empty().then(|| match self.goodbye {
-            true => self.idle_since + GOODBYE_MAX,
+        let idle = self.streams.is_empty().then(|| match self.has_sent_goaway {
+            true => self.idle_since + GOAWAY_GRACE,
             false => self.reader.deadline(self.idle_since + limits.idle_timeout),
         });
         let head = self
@@ -238,7 +246,7 @@ impl Served {
             self.log_cut(CutReason::LateHead);
             return Poll::Ready(());
         }
-        if self.goodbye {
+        if self.has_sent_goaway {
             // A stop logs its cuts itself.
             if connection.has_streams() && !self.gate.phase.is_draining() {
                 self.log_cut(CutReason::NotReading);
@@ -253,9 +261,9 @@ impl Served {
     }
 
     /// Whether the client may still be reading answers whose requests have ended.
-    fn still_reads(&mut self, connection: &Connection) -> bool {
+    fn still_reads(&mut self, connection: &H2ServerConnection) -> bool {
         let timeout = self.gate.settings.keys.limits.idle_timeout;
-        let info = self.share.socket.tcp_info();
+        let info = self.budget.socket.tcp_info();
         // Only the connection's own queue counts, or the answers to pings would keep it open.
         let is_behind = connection.has_streams() || info.is_some_and(|info| info.unsent > 0);
         is_behind && self.reader.stream_reads(info, self.idle_since, timeout)
@@ -266,8 +274,8 @@ impl Served {
     }
 
     /// Adapts the client's windows to the number of streams. True if the client has to be told.
-    fn resize(&mut self, connection: &mut Connection) -> bool {
-        let received = self.share.received.load(Ordering::Relaxed);
+    fn resize(&mut self, connection: &mut H2ServerConnection) -> bool {
+        let received = self.budget.received.load(Ordering::Relaxed);
         let Some(change) = self.windows.follow(self.streams.len(), received) else {
             return false;
         };
@@ -285,7 +293,7 @@ impl Served {
         true
     }
 
-    fn begin(&mut self, request: Request<RecvStream>, mut respond: SendResponse<Piece>) {
+    fn begin(&mut self, request: Request<RecvStream>, mut respond: SendResponse<QueuedData>) {
         // The h2 crate doesn't count a stream that its client has reset, but the stream may still be running.
         if self.streams.len() >= STREAMS_MAX as usize * 2 {
             self.log_cut(CutReason::TooManyStreams);
@@ -296,27 +304,27 @@ impl Served {
         // The request keeps this gate to its end.
         let serving = self.current_gate.get();
         if !Arc::ptr_eq(&serving.gate, &self.gate) {
-            if !serving.gate.takes_client_of(&self.gate, self.peer.host) {
+            if !serving.gate.accepts_client_of(&self.gate, self.peer.host) {
                 self.is_outdated = true;
                 return respond.send_reset(Reason::REFUSED_STREAM);
             }
             self.gate = Arc::clone(&serving.gate);
         }
-        let (peer, share) = (Arc::clone(&self.peer), Arc::clone(&self.share));
+        let (peer, budget) = (Arc::clone(&self.peer), Arc::clone(&self.budget));
         // The future is large. It is built in a box, so that nothing copies it (`cargo bench --bench peers -- h2`).
         let stream = Box::write(
             Box::new_uninit(),
-            serve_stream(serving, peer, share, request, respond, has_fragment),
+            serve_stream(serving, peer, budget, request, respond, has_fragment),
         );
-        self.streams.push(Running(Box::into_pin(stream)));
-        self.share.running.store(self.streams.len(), Ordering::Relaxed);
+        self.streams.push(StreamFuture(Box::into_pin(stream)));
+        self.budget.running.store(self.streams.len(), Ordering::Relaxed);
     }
 
     /// Runs the streams that can go on. True if the client has to be told that it has reset too many.
-    fn run_streams(&mut self, cx: &mut Context<'_>, connection: &mut Connection) -> bool {
+    fn run_streams(&mut self, cx: &mut Context<'_>, connection: &mut H2ServerConnection) -> bool {
         let mut is_abused = false;
         while let Poll::Ready(Some(is_reset)) = self.streams.poll_next_unpin(cx) {
-            self.share.running.store(self.streams.len(), Ordering::Relaxed);
+            self.budget.running.store(self.streams.len(), Ordering::Relaxed);
             if self.streams.is_empty() {
                 self.idle_since = Instant::now();
             }
@@ -336,19 +344,19 @@ impl Served {
 /// Serves one stream to its end. Returns whether its client has reset it.
 async fn serve_stream(
     serving: Arc<GateOnCore<Http>>,
-    mut peer: Arc<PeerLink>,
-    share: Arc<Share>,
+    mut peer: Arc<ConnectedPeer>,
+    budget: Arc<ConnectionBudget>,
     request: Request<RecvStream>,
-    respond: SendResponse<Piece>,
+    respond: SendResponse<QueuedData>,
     has_fragment: bool,
 ) -> bool {
     let (gate, core) = (&serving.gate, &serving.core);
     let limits = &gate.settings.keys.limits;
     let (parts, body) = request.into_parts();
-    let mut head = Buf::default();
-    head.take_spare_up_to(share.buffer_max());
+    let mut head = ByteBuf::default();
+    head.take_spare_up_to(budget.buffer_max());
     let written = match has_fragment {
-        true => Err(Answer::bad_request(400, "the target has a fragment")),
+        true => Err(HttpRefusal::bad_request(400, "the target has a fragment")),
         false => head::write_head(head.end(), &parts, body.is_end_stream()),
     };
     drop(parts);
@@ -358,27 +366,29 @@ async fn serve_stream(
     }
     let is_too_large = head.len() > limits.max_header_bytes;
     // The head of a refused request doesn't tell whether a body follows.
-    let framing = written.as_ref().copied().unwrap_or(Framing::Chunked);
-    let mut refused = written.err().or_else(|| is_too_large.then(Answer::too_large));
-    let head_room = share.reserve_head(head.len());
+    let framing = written.as_ref().copied().unwrap_or(BodyFraming::Chunked);
+    let mut refused = written
+        .err()
+        .or_else(|| is_too_large.then(HttpRefusal::too_large));
+    let head_room = budget.reserve_head(head.len());
     if head_room.is_none() {
         let detail = "too many requests with large heads are in flight on this connection";
-        refused.get_or_insert_with(|| Answer::new(base::Reason::Overloaded, detail));
-        head = Buf::default();
+        refused.get_or_insert_with(|| HttpRefusal::new(base::Reason::Overloaded, detail));
+        head = ByteBuf::default();
     }
-    let mut side = Http2Side::new(head, framing, body, respond, &share);
-    if refused.is_none() && framing == Framing::Length(0) {
+    let mut side = Http2Side::new(head, framing, body, respond, &budget);
+    if refused.is_none() && framing == BodyFraming::Length(0) {
         match tokio::time::timeout(limits.header_timeout, side.await_empty_body()).await {
             Ok(true) => {}
             Ok(false) => return true,
             Err(_elapsed) => {
                 let detail = "the stream did not end within header_timeout";
-                refused = Some(Answer::bad_request(408, detail));
+                refused = Some(HttpRefusal::bad_request(408, detail));
             }
         }
     }
     let mut space = core.lend_space();
-    let mut client = Client {
+    let mut client = RequestHandler {
         gate,
         core,
         peer: &peer,
@@ -386,14 +396,14 @@ async fn serve_stream(
         space: &mut space,
     };
     let next = match refused {
-        Some(answer) => Box::pin(client.refuse_unread(answer)).await,
+        Some(rejection) => Box::pin(client.refuse_unread(rejection)).await,
         None => client.handle().await,
     };
     core.take_space_back(space);
     match next {
-        Next::Request | Next::Close => {}
-        Next::Linger => side.linger().await,
-        Next::Reset => side.reset(),
+        AfterRequest::Request | AfterRequest::Close => {}
+        AfterRequest::Linger => side.linger().await,
+        AfterRequest::Reset => side.reset(),
     }
     side.is_gone
 }

@@ -5,44 +5,44 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 
-use crate::base::Buf;
+use crate::base::ByteBuf;
 
 /// The bytes of one stream that the h2 crate has not sent yet. It takes no memory before the first piece.
 #[derive(Debug, Default)]
-pub struct Queue(Option<Arc<Mutex<State>>>);
+pub struct SendQueue(Option<Arc<Mutex<SendQueueState>>>);
 
 #[derive(Debug, Default)]
-struct State {
+struct SendQueueState {
     waiting: usize,
-    /// Bytes that were sent since the last [`Queue::take_left`].
-    left: usize,
+    /// Bytes that were sent since the last [`SendQueue::take_sent`].
+    sent: usize,
     waker: Option<Waker>,
 }
 
 /// A piece of an answer's body, as the h2 crate sends it.
 #[derive(Debug)]
-pub struct Piece {
-    bytes: Buf,
-    queue: Arc<Mutex<State>>,
+pub struct QueuedData {
+    bytes: ByteBuf,
+    queue: Arc<Mutex<SendQueueState>>,
 }
 
-impl Queue {
+impl SendQueue {
     /// How many bytes are waiting.
     pub fn len(&self) -> usize {
         self.0.as_ref().map_or(0, |state| state.lock().waiting)
     }
 
     /// How many bytes were sent since the last call.
-    pub fn take_left(&self) -> usize {
+    pub fn take_sent(&self) -> usize {
         self.0
             .as_ref()
-            .map_or(0, |state| std::mem::take(&mut state.lock().left))
+            .map_or(0, |state| std::mem::take(&mut state.lock().sent))
     }
 
-    /// Ready once [`Queue::take_left`] would return more than zero.
-    pub fn poll_left(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    /// Ready once [`SendQueue::take_sent`] would return more than zero.
+    pub fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut state = self.0.get_or_insert_default().lock();
-        if state.left > 0 {
+        if state.sent > 0 {
             return Poll::Ready(());
         }
         match &mut state.waker {
@@ -53,29 +53,29 @@ impl Queue {
     }
 }
 
-impl State {
-    fn leave(&mut self, len: usize) {
+impl SendQueueState {
+    fn record_sent(&mut self, len: usize) {
         self.waiting -= len;
-        self.left += len;
+        self.sent += len;
         if let Some(waker) = self.waker.take() {
             waker.wake();
         }
     }
 }
 
-impl Piece {
+impl QueuedData {
     /// Adds a piece to the queue. Its memory goes back to the core afterwards.
-    pub fn new(bytes: Buf, queue: &mut Queue) -> Piece {
+    pub fn new(bytes: ByteBuf, queue: &mut SendQueue) -> QueuedData {
         let queue = queue.0.get_or_insert_default();
         queue.lock().waiting += bytes.len();
-        Piece {
+        QueuedData {
             bytes,
             queue: Arc::clone(queue),
         }
     }
 }
 
-impl bytes::Buf for Piece {
+impl bytes::Buf for QueuedData {
     fn remaining(&self) -> usize {
         self.bytes.len()
     }
@@ -86,15 +86,15 @@ impl bytes::Buf for Piece {
 
     fn advance(&mut self, len: usize) {
         self.bytes.consume(len);
-        self.queue.lock().leave(len);
+        self.queue.lock().record_sent(len);
     }
 }
 
-impl Drop for Piece {
+impl Drop for QueuedData {
     fn drop(&mut self) {
         // If the stream was reset, some bytes are never sent.
         if !self.bytes.is_empty() {
-            self.queue.lock().leave(self.bytes.len());
+            self.queue.lock().record_sent(self.bytes.len());
             self.bytes.clear();
         }
         self.bytes.release();

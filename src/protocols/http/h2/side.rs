@@ -10,61 +10,61 @@ use h2::server::SendResponse;
 use h2::{Reason, RecvStream, SendStream, StreamId};
 use http::{HeaderMap, Response};
 
-use super::super::Gate;
-use super::super::answer::{Answer, Reply};
-use super::super::request::Facts;
-use super::super::side::{ClientSide, Pulled};
+use super::super::HttpGate;
+use super::super::gate_response::{GateResponse, HttpRefusal};
+use super::super::request::RequestFacts;
+use super::super::side::{ClientSide, PullOutcome};
+use super::budget::{BUFFER_OF_MANY, ConnectionBudget};
 use super::fields::{fields_of, response, trailer_lines};
-use super::queue::{Piece, Queue};
-use super::share::{BUFFER_OF_MANY, Share};
-use crate::base::Buf;
+use super::queue::{QueuedData, SendQueue};
+use crate::base::ByteBuf;
 use crate::base::buf::BUF_MIN;
 use crate::net::SlowReader;
 use crate::wire::http1::{
-    Framing, ResponseHead, check_trailers, trailer_fields, write_chunk, write_last_chunk,
+    BodyFraming, ResponseHead, check_trailers, trailer_fields, write_chunk, write_last_chunk,
 };
 
 /// How long a client may read an answer that came early, before its stream is reset.
-const EARLY_ANSWER: Duration = Duration::from_secs(1);
+const EARLY_RESPONSE: Duration = Duration::from_secs(1);
 /// Roughly the memory of an interim answer, and of each of its fields, beyond their text.
-const HINT_OVERHEAD: usize = 256;
+const INTERIM_OVERHEAD: usize = 256;
 
 /// A stream with a request.
 #[derive(Debug)]
 pub struct Http2Side<'s> {
     /// The request's head in the form of HTTP/1.1.
-    head: Buf,
+    head: ByteBuf,
     /// The body goes to the backend in chunks, because its length is unknown.
     is_chunked: bool,
     body: RecvStream,
-    upload: Upload,
+    upload: RequestBodyState,
     first_byte: Option<u8>,
     /// The client has reset the stream, or its connection is gone.
     pub is_gone: bool,
     /// Bytes of the body on their way to the outbox. The client's window opens again when they get there.
-    inbox: Buf,
+    inbox: ByteBuf,
     /// Bytes in the outbox for which the window has not opened again.
     withheld: usize,
     /// How many bytes of a body with a length are still to come.
     left: u64,
-    /// The stream's id, once [`Share::note_upload`] has got it.
-    noted_upload: Option<StreamId>,
-    answer: Download,
+    /// The stream's id, once [`ConnectionBudget::track_upload`] has got it.
+    tracked_upload: Option<StreamId>,
+    response: Http2ResponseState,
     /// The size of all interim answers so far.
-    hint_bytes: usize,
+    interim_bytes: usize,
     /// Bytes of the answer's body on their way to the h2 crate.
-    reply: Buf,
+    reply: ByteBuf,
     /// The size of the next `reply`. It grows while answers fill it.
     reply_room: usize,
     /// The answer ends behind `reply`, with these trailers.
     end: Option<HeaderMap>,
-    queue: Queue,
-    share: &'s Share,
+    queue: SendQueue,
+    budget: &'s ConnectionBudget,
 }
 
 /// How far the request's body has come.
 #[derive(Debug)]
-enum Upload {
+enum RequestBodyState {
     Coming,
     /// All of it has come, with these trailers.
     Came(Option<HeaderMap>),
@@ -74,11 +74,11 @@ enum Upload {
 
 /// How far the answer has gone.
 #[derive(Debug)]
-enum Download {
-    Head(SendResponse<Piece>),
+enum Http2ResponseState {
+    Head(SendResponse<QueuedData>),
     /// `is_over`: the h2 crate has all of the body.
     Body {
-        stream: SendStream<Piece>,
+        stream: SendStream<QueuedData>,
         is_over: bool,
     },
     /// The client takes nothing more.
@@ -88,36 +88,36 @@ enum Download {
 impl<'s> Http2Side<'s> {
     /// A stream whose head has come.
     pub fn new(
-        head: Buf,
-        framing: Framing,
+        head: ByteBuf,
+        framing: BodyFraming,
         body: RecvStream,
-        respond: SendResponse<Piece>,
-        share: &'s Share,
+        respond: SendResponse<QueuedData>,
+        budget: &'s ConnectionBudget,
     ) -> Self {
         Http2Side {
             head,
-            is_chunked: framing == Framing::Chunked,
+            is_chunked: framing == BodyFraming::Chunked,
             upload: match framing {
-                Framing::None => Upload::Whole,
-                _ => Upload::Coming,
+                BodyFraming::None => RequestBodyState::Whole,
+                _ => RequestBodyState::Coming,
             },
             body,
             first_byte: None,
             is_gone: false,
-            inbox: Buf::default(),
+            inbox: ByteBuf::default(),
             withheld: 0,
             left: match framing {
-                Framing::Length(length) => length,
+                BodyFraming::Length(length) => length,
                 _ => 0,
             },
-            noted_upload: None,
-            answer: Download::Head(respond),
-            hint_bytes: 0,
-            reply: Buf::default(),
+            tracked_upload: None,
+            response: Http2ResponseState::Head(respond),
+            interim_bytes: 0,
+            reply: ByteBuf::default(),
             reply_room: BUF_MIN,
             end: None,
-            queue: Queue::default(),
-            share,
+            queue: SendQueue::default(),
+            budget,
         }
     }
 
@@ -136,39 +136,39 @@ impl<'s> Http2Side<'s> {
     pub async fn linger(&mut self) {
         let over = poll_fn(|cx| {
             // Often the rest of the body is on its way already. Then there is nothing to stop.
-            let over = self.poll_gone(cx).is_ready() || !matches!(self.upload, Upload::Coming);
+            let over = self.poll_gone(cx).is_ready() || !matches!(self.upload, RequestBodyState::Coming);
             self.inbox.clear();
             if over { Poll::Ready(()) } else { Poll::Pending }
         });
-        let _late = tokio::time::timeout(EARLY_ANSWER, over).await;
+        let _late = tokio::time::timeout(EARLY_RESPONSE, over).await;
     }
 
     /// Ends the stream so that its client can't take the answer for whole.
     pub fn reset(&mut self) {
-        match std::mem::replace(&mut self.answer, Download::Shut) {
-            Download::Head(mut respond) => respond.send_reset(Reason::INTERNAL_ERROR),
-            Download::Body { mut stream, .. } => stream.send_reset(Reason::INTERNAL_ERROR),
-            Download::Shut => {}
+        match std::mem::replace(&mut self.response, Http2ResponseState::Shut) {
+            Http2ResponseState::Head(mut respond) => respond.send_reset(Reason::INTERNAL_ERROR),
+            Http2ResponseState::Body { mut stream, .. } => stream.send_reset(Reason::INTERNAL_ERROR),
+            Http2ResponseState::Shut => {}
         }
     }
 
     /// Takes what has come of the body out of the h2 crate, which needs much memory for small pieces. Ready
     /// once no more will come.
     fn poll_body(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        while matches!(self.upload, Upload::Coming) && !self.is_gone {
+        while matches!(self.upload, RequestBodyState::Coming) && !self.is_gone {
             match ready!(self.body.poll_data(cx)) {
                 Some(Ok(data)) => {
-                    self.inbox.take_spare_up_to(self.share.buffer_max());
+                    self.inbox.take_spare_up_to(self.budget.buffer_max());
                     self.inbox.end().extend_from_slice(&data);
                     self.first_byte = self.first_byte.or(data.first().copied());
                     self.left = self.left.saturating_sub(data.len() as u64);
                     if self.body.is_end_stream() {
-                        self.upload = Upload::Came(None);
+                        self.upload = RequestBodyState::Came(None);
                     }
                 }
                 Some(Err(_)) => self.is_gone = true,
                 None => match ready!(self.body.poll_trailers(cx)) {
-                    Ok(trailers) => self.upload = Upload::Came(trailers),
+                    Ok(trailers) => self.upload = RequestBodyState::Came(trailers),
                     Err(_) => self.is_gone = true,
                 },
             }
@@ -180,9 +180,9 @@ impl<'s> Http2Side<'s> {
     /// until its trailers have come, or it is known that there are none.
     fn has_more(&self) -> bool {
         match self.upload {
-            Upload::Coming => self.is_gone || self.inbox.len() > usize::from(self.has_last_byte()),
-            Upload::Came(_) => true,
-            Upload::Whole => false,
+            RequestBodyState::Coming => self.is_gone || self.inbox.len() > usize::from(self.has_last_byte()),
+            RequestBodyState::Came(_) => true,
+            RequestBodyState::Whole => false,
         }
     }
 
@@ -192,19 +192,19 @@ impl<'s> Http2Side<'s> {
 
     /// [`Self::feed`] before the end of the stream. It keeps no more than the body's last byte, because some
     /// clients end a stream only while its window is open.
-    fn feed_part(&mut self, outbox: &mut Buf) {
+    fn feed_part(&mut self, outbox: &mut ByteBuf) {
         let last = self.has_last_byte().then(|| self.inbox.end().pop()).flatten();
         self.feed(outbox);
         if let Some(last) = last {
             self.inbox.take_spare_up_to(BUF_MIN);
             self.inbox.end().push(last);
         }
-        self.share.note_upload(self.body.flow_control());
-        self.noted_upload = Some(self.body.stream_id());
+        self.budget.track_upload(self.body.flow_control());
+        self.tracked_upload = Some(self.body.stream_id());
     }
 
     /// Moves the inbox to the outbox.
-    fn feed(&mut self, outbox: &mut Buf) {
+    fn feed(&mut self, outbox: &mut ByteBuf) {
         let len = self.inbox.len();
         if len == 0 {
             return;
@@ -219,9 +219,9 @@ impl<'s> Http2Side<'s> {
             self.inbox.clear();
         }
         self.inbox.release();
-        self.share.received.fetch_add(len as u64, Ordering::Relaxed);
+        self.budget.received.fetch_add(len as u64, Ordering::Relaxed);
         self.withheld += len;
-        if !self.share.is_exceeded_by(len) {
+        if !self.budget.is_exceeded_by(len) {
             self.open_window();
         }
     }
@@ -235,16 +235,16 @@ impl<'s> Http2Side<'s> {
     }
 
     fn send_head(&mut self, response: Response<()>, is_over: bool) {
-        if let Download::Head(respond) = &mut self.answer {
-            self.answer = match respond.send_response(response, is_over) {
-                Ok(stream) => Download::Body { stream, is_over },
-                Err(_) => Download::Shut,
+        if let Http2ResponseState::Head(respond) = &mut self.response {
+            self.response = match respond.send_response(response, is_over) {
+                Ok(stream) => Http2ResponseState::Body { stream, is_over },
+                Err(_) => Http2ResponseState::Shut,
             };
         }
     }
 
     fn send_interim(&mut self, response: Response<()>) {
-        if let Download::Head(respond) = &mut self.answer {
+        if let Http2ResponseState::Head(respond) = &mut self.response {
             // It fails if the client has left, and the next poll notices that.
             let _best_effort = respond.send_informational(response);
         }
@@ -253,8 +253,8 @@ impl<'s> Http2Side<'s> {
 
 impl Drop for Http2Side<'_> {
     fn drop(&mut self) {
-        if let Some(stream) = self.noted_upload {
-            self.share.forget_upload(stream);
+        if let Some(stream) = self.tracked_upload {
+            self.budget.forget_upload(stream);
         }
     }
 }
@@ -268,7 +268,12 @@ impl ClientSide for Http2Side<'_> {
         self.first_byte
     }
 
-    fn open(&mut self, facts: &Facts, outbox: &mut Buf, gate: &Gate) -> Result<(), Answer> {
+    fn open(
+        &mut self,
+        facts: &RequestFacts,
+        outbox: &mut ByteBuf,
+        gate: &HttpGate,
+    ) -> Result<(), HttpRefusal> {
         if !facts.is_repeatable() {
             self.forget_head();
         }
@@ -280,7 +285,7 @@ impl ClientSide for Http2Side<'_> {
         self.head.release();
     }
 
-    fn pull(&mut self, outbox: &mut Buf, gate: &Gate) -> Result<Pulled, Answer> {
+    fn pull(&mut self, outbox: &mut ByteBuf, gate: &HttpGate) -> Result<PullOutcome, HttpRefusal> {
         // The outbox has room again, so the piece that was too large has left it.
         if self.withheld > 0 {
             outbox.release();
@@ -288,17 +293,17 @@ impl ClientSide for Http2Side<'_> {
         }
         let _more_may_come = self.poll_body(&mut Context::from_waker(Waker::noop()));
         if !self.has_more() {
-            return Ok(Pulled::Blocked);
+            return Ok(PullOutcome::Blocked);
         }
-        let Upload::Came(trailers) = &mut self.upload else {
+        let RequestBodyState::Came(trailers) = &mut self.upload else {
             if self.is_gone {
-                return Ok(Pulled::Gone);
+                return Ok(PullOutcome::Gone);
             }
             self.feed_part(outbox);
-            return Ok(Pulled::Moved);
+            return Ok(PullOutcome::Moved);
         };
         let trailers = trailers.take();
-        self.upload = Upload::Whole;
+        self.upload = RequestBodyState::Whole;
         // Checked before the last byte leaves, because the write can still be refused.
         for name in trailers.iter().flat_map(HeaderMap::keys) {
             gate.settings.check_trailer(name.as_str())?;
@@ -309,15 +314,15 @@ impl ClientSide for Http2Side<'_> {
             let lines = trailers.as_ref().map(trailer_lines).unwrap_or_default();
             if !lines.is_empty() {
                 check_trailers(&[&lines[..], b"\r\n"].concat())
-                    .map_err(|error| Answer::bad_request(400, error.to_string()))?;
+                    .map_err(|error| HttpRefusal::bad_request(400, error.to_string()))?;
             }
             write_last_chunk(outbox.end(), &lines);
         }
-        Ok(Pulled::Moved)
+        Ok(PullOutcome::Moved)
     }
 
     fn buffer_max(&self) -> usize {
-        self.share.buffer_max()
+        self.budget.buffer_max()
     }
 
     fn poll_pull(&mut self, cx: &mut Context<'_>) -> Poll<()> {
@@ -330,13 +335,13 @@ impl ClientSide for Http2Side<'_> {
     }
 
     fn is_whole(&self) -> bool {
-        matches!(self.upload, Upload::Whole)
+        matches!(self.upload, RequestBodyState::Whole)
     }
 
-    fn skip(&mut self, _facts: &Facts, _gate: &Gate) -> bool {
+    fn skip(&mut self, _facts: &RequestFacts, _gate: &HttpGate) -> bool {
         let _more_may_come = self.poll_body(&mut Context::from_waker(Waker::noop()));
         self.inbox.clear();
-        !matches!(self.upload, Upload::Coming)
+        !matches!(self.upload, RequestBodyState::Coming)
     }
 
     fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()> {
@@ -344,30 +349,30 @@ impl ClientSide for Http2Side<'_> {
         if self.is_gone {
             return Poll::Ready(());
         }
-        let reset = match &mut self.answer {
-            Download::Head(respond) => respond.poll_reset(cx),
-            Download::Body { stream, .. } => stream.poll_reset(cx),
-            Download::Shut => return Poll::Pending,
+        let reset = match &mut self.response {
+            Http2ResponseState::Head(respond) => respond.poll_reset(cx),
+            Http2ResponseState::Body { stream, .. } => stream.poll_reset(cx),
+            Http2ResponseState::Shut => return Poll::Pending,
         };
         reset.map(|_reason| self.is_gone = true)
     }
 
-    fn left(&mut self) -> impl Future<Output = ()> + Send {
+    fn wait_until_gone(&mut self) -> impl Future<Output = ()> + Send {
         poll_fn(|cx| self.poll_gone(cx))
     }
 
-    fn hint(&mut self, head: &ResponseHead<'_, '_>) {
+    fn send_interim_response(&mut self, head: &ResponseHead<'_, '_>) {
         // The h2 crate doesn't tell whether the client reads interim answers. Without a limit they would pile up.
         let fields = head
             .kept_fields()
-            .map(|(name, value)| name.len() + value.len() + HINT_OVERHEAD);
-        self.hint_bytes += fields.sum::<usize>() + HINT_OVERHEAD;
-        if head.status == 100 || self.hint_bytes <= self.share.buffer_max() {
+            .map(|(name, value)| name.len() + value.len() + INTERIM_OVERHEAD);
+        self.interim_bytes += fields.sum::<usize>() + INTERIM_OVERHEAD;
+        if head.status == 100 || self.interim_bytes <= self.budget.buffer_max() {
             self.send_interim(response(head.status, head.kept_fields()));
         }
     }
 
-    fn proceed(&mut self) {
+    fn send_continue(&mut self) {
         self.send_interim(response(100, std::iter::empty()));
     }
 
@@ -378,26 +383,26 @@ impl ClientSide for Http2Side<'_> {
         keep
     }
 
-    fn straight(&mut self) -> Option<&mut Buf> {
+    fn direct_buffer(&mut self) -> Option<&mut ByteBuf> {
         if self.reply.capacity() == 0 && self.reply_room > BUF_MIN {
             self.reply.put_room(Vec::with_capacity(self.reply_room));
         }
-        self.reply.take_spare_up_to(self.share.buffer_max());
+        self.reply.take_spare_up_to(self.budget.buffer_max());
         Some(&mut self.reply)
     }
 
     fn put(&mut self, payload: &[u8]) {
-        self.reply.take_spare_up_to(self.share.buffer_max());
+        self.reply.take_spare_up_to(self.budget.buffer_max());
         self.reply.end().extend_from_slice(payload);
     }
 
     fn finish(&mut self, trailers: &[u8]) {
-        if let Download::Body { is_over: false, .. } = self.answer {
+        if let Http2ResponseState::Body { is_over: false, .. } = self.response {
             self.end = Some(fields_of(trailer_fields(trailers)));
         }
     }
 
-    fn say(&mut self, reply: Reply, _keep: bool) {
+    fn put_gate_response(&mut self, reply: GateResponse, _keep: bool) {
         let fields = reply.fields.iter().map(|(name, value)| (*name, value.as_bytes()));
         self.send_head(response(reply.status.as_u16(), fields), reply.body.is_empty());
         self.put(&reply.body);
@@ -405,7 +410,7 @@ impl ClientSide for Http2Side<'_> {
     }
 
     fn has_room(&self) -> bool {
-        self.reply.len() + self.queue.len() < self.share.buffer_max()
+        self.reply.len() + self.queue.len() < self.budget.buffer_max()
     }
 
     fn is_empty(&self) -> bool {
@@ -416,15 +421,15 @@ impl ClientSide for Http2Side<'_> {
 
     fn push(&mut self) -> io::Result<usize> {
         if self.reply.is_empty() && self.end.is_none() {
-            return match self.queue.take_left() {
+            return match self.queue.take_sent() {
                 0 => Err(io::ErrorKind::WouldBlock.into()),
                 left => Ok(left),
             };
         }
-        let Download::Body {
+        let Http2ResponseState::Body {
             stream,
             is_over: is_over @ false,
-        } = &mut self.answer
+        } = &mut self.response
         else {
             return Err(io::ErrorKind::BrokenPipe.into());
         };
@@ -434,26 +439,26 @@ impl ClientSide for Http2Side<'_> {
         let is_last = *is_over && trailers.is_none();
         if is_last || !self.reply.is_empty() {
             if self.reply.len() == self.reply.capacity() {
-                self.reply_room = (2 * self.reply.len()).min(self.share.buffer_max());
+                self.reply_room = (2 * self.reply.len()).min(self.budget.buffer_max());
             }
-            let piece = Piece::new(std::mem::take(&mut self.reply), &mut self.queue);
+            let piece = QueuedData::new(std::mem::take(&mut self.reply), &mut self.queue);
             stream.send_data(piece, is_last).map_err(io::Error::other)?;
         }
         if let Some(trailers) = trailers {
             stream.send_trailers(trailers).map_err(io::Error::other)?;
         }
-        Ok(self.queue.take_left())
+        Ok(self.queue.take_sent())
     }
 
     fn poll_push(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.queue.poll_left(cx)
+        self.queue.poll_sent(cx)
     }
 
     fn still_reads(&self, reader: &mut SlowReader, moved_at: Instant, timeout: Duration) -> bool {
-        reader.stream_reads(self.share.socket.tcp_info(), moved_at, timeout)
+        reader.stream_reads(self.budget.socket.tcp_info(), moved_at, timeout)
     }
 
-    fn forget_answer(&mut self) {
+    fn discard_response(&mut self) {
         self.reply.clear();
         self.end = None;
         self.reset();

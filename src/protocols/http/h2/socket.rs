@@ -1,5 +1,5 @@
 //! The socket that the h2 crate uses. It collects what the crate writes, so that the frames of many streams
-//! leave by one system call. It also shows [`Heads`] what the crate reads.
+//! leave by one system call. It also shows [`FrameScanner`] what the crate reads.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -10,32 +10,32 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::heads::Heads;
-use crate::base::Buf;
-use crate::net::{Duplex, TcpInfo};
+use super::frame_scanner::FrameScanner;
+use crate::base::ByteBuf;
+use crate::net::{AsyncIoAdapter, TcpInfo};
 
-/// At this size the collected bytes are sent without waiting for [`Socket::poll_send`].
+/// At this size the collected bytes are sent without waiting for [`CoalescingSocket::poll_send`].
 const COLLECTED_MAX: usize = 64 * 1024;
 
 /// A socket that the h2 crate and the connection's task share.
 #[derive(Clone, Debug)]
-pub struct Socket(Arc<Mutex<State>>);
+pub struct CoalescingSocket(Arc<Mutex<CoalescingState>>);
 
 /// A socket as its streams see it. They may outlive it, and must not keep it open.
 #[derive(Debug, Default)]
-pub struct WeakSocket(Weak<Mutex<State>>);
+pub struct WeakSocket(Weak<Mutex<CoalescingState>>);
 
 #[derive(Debug)]
-struct State {
-    io: Duplex,
-    heads: Heads,
-    out: Buf,
+struct CoalescingState {
+    io: AsyncIoAdapter,
+    scanner: FrameScanner,
+    out: ByteBuf,
 }
 
-impl Socket {
-    pub fn new(io: Duplex, heads: Heads) -> Socket {
-        let out = Buf::default();
-        Socket(Arc::new(Mutex::new(State { io, heads, out })))
+impl CoalescingSocket {
+    pub fn new(io: AsyncIoAdapter, scanner: FrameScanner) -> CoalescingSocket {
+        let out = ByteBuf::default();
+        CoalescingSocket(Arc::new(Mutex::new(CoalescingState { io, scanner, out })))
     }
 
     pub fn downgrade(&self) -> WeakSocket {
@@ -47,14 +47,14 @@ impl Socket {
         self.0.lock().poll_send(cx)
     }
 
-    /// See [`Heads::had_fragment`].
+    /// See [`FrameScanner::had_fragment`].
     pub fn had_fragment(&self, stream: u32) -> bool {
-        self.0.lock().heads.had_fragment(stream)
+        self.0.lock().scanner.had_fragment(stream)
     }
 
-    /// See [`Heads::since`].
+    /// See [`FrameScanner::since`].
     pub fn head_since(&self) -> Option<Instant> {
-        self.0.lock().heads.since()
+        self.0.lock().scanner.since()
     }
 }
 
@@ -64,7 +64,7 @@ impl WeakSocket {
     }
 }
 
-impl State {
+impl CoalescingState {
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.out.is_empty() {
             let taken = ready!(Pin::new(&mut self.io).poll_write(cx, self.out.filled()))?;
@@ -76,16 +76,16 @@ impl State {
     }
 }
 
-impl AsyncRead for Socket {
+impl AsyncRead for CoalescingSocket {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let State { io, heads, .. } = &mut *self.0.lock();
+        let CoalescingState { io, scanner, .. } = &mut *self.0.lock();
         let before = out.filled().len();
         ready!(Pin::new(io).poll_read(cx, out))?;
-        Poll::Ready(heads.look(&out.filled()[before..]))
+        Poll::Ready(scanner.scan(&out.filled()[before..]))
     }
 }
 
-impl AsyncWrite for Socket {
+impl AsyncWrite for CoalescingSocket {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
     }
@@ -111,7 +111,7 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_flush(self: Pin<&mut Self>, _cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // The crate flushes after each large frame. `Socket::poll_send` sends several of them together.
+        // The crate flushes after each large frame. `CoalescingSocket::poll_send` sends several of them together.
         Poll::Ready(Ok(()))
     }
 

@@ -8,12 +8,12 @@ use std::task::{Context, Poll};
 use futures_util::stream::FuturesUnordered;
 use tokio::task::coop::has_budget_remaining;
 
-pub type Streams = FuturesUnordered<Running>;
+pub type StreamFutures = FuturesUnordered<StreamFuture>;
 
 /// The work on one stream. It returns whether the client has reset the stream.
-pub struct Running(pub Pin<Box<dyn Future<Output = bool> + Send>>);
+pub struct StreamFuture(pub Pin<Box<dyn Future<Output = bool> + Send>>);
 
-impl Future for Running {
+impl Future for StreamFuture {
     type Output = bool;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<bool> {
@@ -31,7 +31,7 @@ impl Future for Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for StreamFuture {
     fn drop(&mut self) {
         // After a panic in the h2 crate, dropping one of its streams panics too. That would abort the process.
         if std::thread::panicking() {
@@ -46,13 +46,13 @@ mod tests {
     use futures_util::StreamExt;
     use tokio::task::coop::consume_budget;
 
-    use super::{Running, Streams};
+    use super::{StreamFuture, StreamFutures};
 
     #[tokio::test]
     async fn a_panic_ends_only_its_own_stream() {
-        let streams = Streams::new();
-        streams.push(Running(Box::pin(async { panic!("on purpose") })));
-        streams.push(Running(Box::pin(async { true })));
+        let streams = StreamFutures::new();
+        streams.push(StreamFuture(Box::pin(async { panic!("on purpose") })));
+        streams.push(StreamFuture(Box::pin(async { true })));
         assert_eq!(streams.collect::<Vec<_>>().await, [false, true]);
     }
 
@@ -66,7 +66,7 @@ mod tests {
         }
         let ended = std::panic::catch_unwind(|| {
             let held = Some(Poisoned);
-            let _running = Running(Box::pin(async move { held.is_some() }));
+            let _running = StreamFuture(Box::pin(async move { held.is_some() }));
             panic!("the connection");
         });
         assert_eq!(ended.unwrap_err().downcast_ref(), Some(&"the connection"));
@@ -74,9 +74,9 @@ mod tests {
 
     #[tokio::test]
     async fn busy_streams_leave_a_turn_to_the_one_between_them() {
-        let mut streams = Streams::new();
+        let mut streams = StreamFutures::new();
         for steps in [100_000, 1, 100_000] {
-            streams.push(Running(Box::pin(async move {
+            streams.push(StreamFuture(Box::pin(async move {
                 for _ in 0..steps {
                     consume_budget().await;
                 }

@@ -1,9 +1,9 @@
 //! The keys of a listener that the released structs have no field for, and the checks of the rules that use them.
 
 use super::HttpKeys;
-use super::rule::RuleKeys;
-use crate::config::{BodySize, Choice, ReadRule, Reader};
-use crate::decide::rules::{FenceRule, ListOptions, Policy, Rule, earlier_overlaps};
+use super::rule::HttpRuleKeys;
+use crate::config::{BodySize, Choice, ConfigReader, ParsedRule};
+use crate::decide::rules::{HttpFence, HttpRule, HttpRuleOptions, UnmatchedPolicy, earlier_overlaps};
 use crate::{section, words};
 
 section! {
@@ -44,29 +44,33 @@ words! {
 }
 
 impl SpellingKeys {
-    pub(super) fn add_to(self, reader: &mut Reader) {
+    pub(super) fn add_to(self, reader: &mut ConfigReader) {
         reader.added.keeps_slashes = self.encoded_slashes == EncodedSlashes::Keep;
         reader.added.allows_override = self.method_override == MethodOverride::Allow;
     }
 }
 
 impl BodyLimitKeys {
-    pub(super) fn add_to(self, reader: &mut Reader) {
+    pub(super) fn add_to(self, reader: &mut ConfigReader) {
         reader.added.max_body_bytes = self.max_body_bytes;
     }
 }
 
-type Read = ReadRule<RuleKeys, FenceRule>;
+type ReadHttpRule = ParsedRule<HttpRuleKeys, HttpFence>;
 
 /// Checks the added keys against the others.
-pub(super) fn check(reader: &mut Reader, keys: &HttpKeys, (read, rules): (&[Read], &[Rule])) -> ListOptions {
-    let mut options = ListOptions::of(rules);
+pub(super) fn check(
+    reader: &mut ConfigReader,
+    keys: &HttpKeys,
+    (read, rules): (&[ReadHttpRule], &[HttpRule]),
+) -> HttpRuleOptions {
+    let mut options = HttpRuleOptions::of(rules);
     options.keeps_slashes = reader.added.keeps_slashes;
     options.allows_override = reader.added.allows_override;
     if keys.s3.is_some() {
         refuse_beside_s3(reader, keys, (read, rules));
     }
-    if rules.iter().any(Rule::reads_body)
+    if rules.iter().any(HttpRule::reads_body)
         && reader.added.max_body_bytes > reader.added.max_buffered_body_bytes
     {
         let message = "is more than the top-level key max_buffered_body_bytes, which all bodies share; raise that one too";
@@ -79,7 +83,11 @@ pub(super) fn check(reader: &mut Reader, keys: &HttpKeys, (read, rules): (&[Read
 }
 
 /// The gate knows itself which objects a request to S3 touches, and S3 compares their keys as texts.
-fn refuse_beside_s3(reader: &mut Reader, keys: &HttpKeys, (read, rules): (&[Read], &[Rule])) {
+fn refuse_beside_s3(
+    reader: &mut ConfigReader,
+    keys: &HttpKeys,
+    (read, rules): (&[ReadHttpRule], &[HttpRule]),
+) {
     let message =
         "is not for a listener with the key s3, which finds the objects of each request itself; remove it";
     for (key, is_set) in [
@@ -90,7 +98,7 @@ fn refuse_beside_s3(reader: &mut Reader, keys: &HttpKeys, (read, rules): (&[Read
             reader.problem_at_key(&keys.places, key, message);
         }
     }
-    for (ReadRule { keys, .. }, rule) in read.iter().zip(rules) {
+    for (ParsedRule { keys, .. }, rule) in read.iter().zip(rules) {
         let matches = &keys.r#match.places;
         if let Some(key) = keys.places.first_of(&["captures", "safe_methods"]) {
             reader.problem_at_key(&keys.places, key, message);
@@ -104,9 +112,13 @@ fn refuse_beside_s3(reader: &mut Reader, keys: &HttpKeys, (read, rules): (&[Read
 }
 
 /// Warns where a request that a rule takes for a write can still pass as a read.
-fn warn_of_own_methods(reader: &mut Reader, keys: &HttpKeys, (read, rules): (&[Read], &[Rule])) {
+fn warn_of_own_methods(
+    reader: &mut ConfigReader,
+    keys: &HttpKeys,
+    (read, rules): (&[ReadHttpRule], &[HttpRule]),
+) {
     let at_listener: Vec<&str> = keys.safe_methods.iter().map(|method| &*method.value).collect();
-    let reads_pass = keys.unmatched.reads == Policy::Pass && at_listener.contains(&"GET");
+    let reads_pass = keys.unmatched.reads == UnmatchedPolicy::Pass && at_listener.contains(&"GET");
     let all = read
         .iter()
         .zip(rules)
@@ -120,7 +132,7 @@ fn warn_of_own_methods(reader: &mut Reader, keys: &HttpKeys, (read, rules): (&[R
         if !is_safe("GET") && is_safe("HEAD") {
             warn("most frameworks run the code of a GET for a HEAD too; if a GET writes here, remove HEAD");
         }
-        let hidden = |first: &&Rule| Some((first.name.clone(), first.hidden_write(rule, &at_listener)?));
+        let hidden = |first: &&HttpRule| Some((first.name.clone(), first.hidden_write(rule, &at_listener)?));
         if let Some((first, method)) = earlier.iter().find_map(hidden) {
             warn(&format!(
                 "rule {first:?} takes each {method} here first, as a read; put this rule before it"

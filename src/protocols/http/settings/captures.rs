@@ -1,9 +1,12 @@
 //! The keys by which a rule reads ids and conditions outside the path: `captures`, and `json`, `xml` and `form` in `match`.
 
-use super::words::{CaptureName, FormField, IdHeader, JsonSelector, XmlSelector};
-use crate::config::{ANY_NAME, Choice, Item, Key, Kind, OneOrMore, Optional, Pairs, Placed, Reader, Shape};
+use super::scalars::{CaptureName, FormField, IdHeader, JsonSelector, XmlSelector};
+use crate::config::{
+    ANY_NAME, Choice, ConfigItem, ConfigReader, KeyDefinition, OneOrMore, Optional, Pairs, PlacedValue,
+    ValueKind, ValueShape,
+};
 use crate::decide::rules::{BodyCondition, IdSource, IdType, NamedCapture, ValuePattern};
-use crate::wire::body::Selector;
+use crate::wire::body::BodySelector;
 use crate::{section, words};
 
 section! {
@@ -37,7 +40,7 @@ pub(crate) struct CaptureSources {
 }
 
 impl CaptureKeys {
-    fn check(self, reader: &mut Reader) -> Option<CaptureSources> {
+    fn check(self, reader: &mut ConfigReader) -> Option<CaptureSources> {
         let in_body = [self.json, self.xml, self.form].into_iter().flatten().flatten();
         let sources: Box<[_]> = in_body
             .map(IdSource::Body)
@@ -61,24 +64,24 @@ impl CaptureKeys {
 
 /// The map `captures`, whose keys are the user's own names.
 #[derive(Debug)]
-pub struct Captures;
+pub struct CaptureMap;
 
-impl Kind for Captures {
-    type Value = Vec<Placed<NamedCapture>>;
+impl ValueKind for CaptureMap {
+    type Value = Vec<PlacedValue<NamedCapture>>;
 
-    fn shape() -> Shape {
-        Shape::Section("captures", || {
-            vec![Key::new::<Optional<CaptureKeys>>(
+    fn shape() -> ValueShape {
+        ValueShape::Section("captures", || {
+            vec![KeyDefinition::new::<Optional<CaptureKeys>>(
                 ANY_NAME, ABOUT_NAME, None, None,
             )]
         })
     }
 
-    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<Self::Value> {
+    fn read(reader: &mut ConfigReader, item: &ConfigItem<'_>) -> Option<Self::Value> {
         let named = Pairs::<CaptureName, CaptureKeys>::read(reader, item)?;
         // Without one of its captures, the rule's resource would look wrong too.
         (named.len() == item.entry_count()).then_some(())?;
-        let captures = named.into_iter().map(|(name, capture)| Placed {
+        let captures = named.into_iter().map(|(name, capture)| PlacedValue {
             at: name.at,
             value: NamedCapture {
                 name: name.value,
@@ -94,7 +97,7 @@ const ABOUT_NAME: &[&str] = &["Your own name for the capture. The rule's resourc
 
 /// The conditions under one key of `match`.
 pub(super) fn conditions(
-    pairs: Option<&[(Placed<Selector>, ValuePattern)]>,
+    pairs: Option<&[(PlacedValue<BodySelector>, ValuePattern)]>,
 ) -> impl Iterator<Item = BodyCondition> {
     pairs
         .into_iter()

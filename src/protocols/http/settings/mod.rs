@@ -4,47 +4,50 @@ mod added;
 mod captures;
 mod rule;
 mod s3;
-mod times;
+mod scalars;
+mod timeouts;
 mod warnings;
-mod words;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use self::added::{BodyLimitKeys, SpellingKeys};
-pub use self::rule::RuleKeys;
-use self::s3::S3Keys;
-use self::words::{Method, SiteName, Status};
-use super::answer::Answer;
-use super::credentials::{CredentialKeys, Login, is_credential_field};
-use super::site::Site;
+pub use self::rule::HttpRuleKeys;
+use self::s3::S3StoreKeys;
+use self::scalars::{HttpMethodName, HttpStatusCode, SiteName};
+use super::credentials::{HttpCredentialKeys, UpstreamAuth, is_credential_field};
+use super::gate_response::HttpRefusal;
+use super::site::VirtualHost;
 use crate::base::Secret;
 use crate::config::{
-    Choice, Configured, Count, Credentials, Drain, Flag, HeadSize, HttpUrl, Linted, List, ListenerKeys,
-    MaybeEmpty, Optional, Positive, RandomFile, Reader, RuleList, UnmatchedKeys, UpstreamKeys, WithPlace,
-    build_rules_with,
+    CheckedListener, Choice, ConfigReader, Count, DrainDelays, Flag, HeadSize, HttpUrl, Linted, List,
+    ListOfRules, ListenerKeys, MaybeEmpty, Optional, Positive, RandomFile, UnmatchedKeys,
+    UpstreamCredentials, UpstreamKeys, WithPlace, build_rules_with,
 };
-use crate::decide::rules::{AnyRule, Content, Former, Judged, Mode, Paths, Request, Rule, RuleSet, Scratch};
+use crate::decide::rules::{
+    AnyRule, FormerRules, HttpRule, HttpRuleInput, HttpRules, PathStrictness, RequestContent, RuleMode,
+    RuleScratch, S3Extraction,
+};
 use crate::{section, words};
 
 /// The checked keys of a listener that speaks HTTP.
 #[derive(Debug)]
-pub struct Settings {
+pub struct HttpSettings {
     /// The keys, as they are read.
     pub keys: HttpKeys,
     /// The rules, the safe methods, and what happens to requests that no rule matches.
-    pub rules: Arc<RuleSet>,
+    pub rules: Arc<HttpRules>,
 }
 
-impl Settings {
+impl HttpSettings {
     /// The credentials with which the gate logs in for its clients.
-    pub(super) fn credentials(&self) -> Option<&Credentials<Login>> {
+    pub(super) fn credentials(&self) -> Option<&UpstreamCredentials<UpstreamAuth>> {
         self.keys.upstream.credentials.as_ref()
     }
 
     /// The secret for the store's lock-down, if such a request gets it.
     #[inline]
-    pub(super) fn referer_for(&self, is_write: bool, rule: Option<&Rule>) -> Option<&Secret> {
+    pub(super) fn referer_for(&self, is_write: bool, rule: Option<&HttpRule>) -> Option<&Secret> {
         let referer = self.keys.upstream.referer_file.as_ref();
         referer.filter(|_| is_write && rule.is_some())
     }
@@ -56,9 +59,9 @@ impl Settings {
     }
 
     /// The site that the backend is asked for, if the client doesn't choose it.
-    pub(super) fn site(&self) -> Option<Site<'_>> {
+    pub(super) fn site(&self) -> Option<VirtualHost<'_>> {
         let upstream = &self.keys.upstream;
-        Some(Site {
+        Some(VirtualHost {
             host: upstream.host.as_deref()?,
             has_tls: upstream.url.scheme == "https",
             is_signed: self.keys.s3.is_some(),
@@ -69,18 +72,18 @@ impl Settings {
     #[inline]
     pub(super) fn extract<'a>(
         &self,
-        request: &Request<'a>,
-        content: Content<'_>,
-        scratch: &mut Scratch,
-    ) -> Judged<'_, 'a> {
+        request: &HttpRuleInput<'a>,
+        content: RequestContent<'_>,
+        scratch: &mut RuleScratch,
+    ) -> S3Extraction<'_, 'a> {
         let judged = match &self.keys.s3 {
             Some(domains) => self.rules.extract_s3(domains, request, content.keys(), scratch),
             None => {
                 let taken = self.rules.extract(request, content, scratch);
-                Judged {
+                S3Extraction {
                     rule: taken.rule,
                     write: taken.write,
-                    ..Judged::default()
+                    ..S3Extraction::default()
                 }
             }
         };
@@ -100,18 +103,19 @@ impl Settings {
     }
 
     /// The mode of the rule by which a redirect of this request has to lead back to the gate, if there is one.
-    pub(super) fn checks_redirects(&self, is_write: bool, rule: Option<&Rule>) -> Option<Mode> {
-        let rule = rule.filter(|rule| is_write && self.keys.redirects == Redirects::Refuse && !rule.passes());
+    pub(super) fn checks_redirects(&self, is_write: bool, rule: Option<&HttpRule>) -> Option<RuleMode> {
+        let rule =
+            rule.filter(|rule| is_write && self.keys.redirects == RedirectPolicy::Refuse && !rule.passes());
         rule.map(|rule| rule.mode)
     }
 
     /// Refuses a field that must not stand behind a request's body.
-    pub(super) fn check_trailer(&self, name: &str) -> Result<(), Answer> {
+    pub(super) fn check_trailer(&self, name: &str) -> Result<(), HttpRefusal> {
         if self.rules.reads_header(name) && !self.only_observes() {
-            return Err(Answer::in_trailers());
+            return Err(HttpRefusal::in_trailers());
         }
         if self.credentials().is_some() && is_credential_field(name) {
-            return Err(Answer::bad_request(
+            return Err(HttpRefusal::bad_request(
                 400,
                 "a trailer holds credentials; leave it out",
             ));
@@ -128,30 +132,30 @@ section! {
         upstream: HttpUpstreamKeys,
         /// The store is an S3 store. Rules then see each request as the objects that it touches, as
         /// /BUCKET/KEY. With this key, errors is s3 and paths is lenient, unless you set them.
-        s3: Optional<S3Keys> => "{ domains: [s3.example.com] }",
+        s3: Optional<S3StoreKeys> => "{ domains: [s3.example.com] }",
         /// The format of fencegate's own error answers: problem is JSON (RFC 9457), and s3 is the XML that S3
         /// clients expect.
-        errors: Choice<Errors> = "problem",
+        errors: Choice<ErrorFormat> = "problem",
         /// strict refuses paths with empty segments (//) or %2F. lenient accepts them in parts of the path
         /// that no resource is named after. If no rule has a path or a host, and the listener has neither s3
         /// nor upstream.credentials, lenient accepts every path.
-        paths: Choice<Paths> = "strict",
+        paths: Choice<PathStrictness> = "strict",
         /// The methods that only read. Every other method is a write. A rule can have its own list.
-        safe_methods: MaybeEmpty<WithPlace<Linted<Method>>> = "[GET, HEAD, OPTIONS, PROPFIND, REPORT, SEARCH]",
+        safe_methods: MaybeEmpty<WithPlace<Linted<HttpMethodName>>> = "[GET, HEAD, OPTIONS, PROPFIND, REPORT, SEARCH]",
         /// pass lets clients switch to another protocol, such as WebSocket. fencegate can't fence anything on
         /// such a connection.
-        upgrades: Choice<Upgrades> = "refuse",
+        upgrades: Choice<UpgradePolicy> = "refuse",
         /// pass lets the store redirect a write of an enforcing rule to another address than fencegate's.
         /// fencegate can't fence the write there.
-        redirects: Choice<Redirects> = "refuse",
+        redirects: Choice<RedirectPolicy> = "refuse",
         /// Whether fencegate adds X-Forwarded-For, X-Forwarded-Proto and Via to requests.
         forwarded: Flag = "true",
         /// Limits for clients.
-        limits: Limits = "{}",
+        limits: HttpLimits = "{}",
         /// What happens to requests that no rule matches.
         unmatched: UnmatchedKeys = "{}",
         /// The rules. The first rule that matches a request counts.
-        rules: Optional<RuleList<RuleKeys>> => "[{ name: orders, match: { path: \"/orders/{id:int}\" }, resource: \"orders/{id}\", token: { header: Fencing-Token } }]",
+        rules: Optional<ListOfRules<HttpRuleKeys>> => "[{ name: orders, match: { path: \"/orders/{id:int}\" }, resource: \"orders/{id}\", token: { header: Fencing-Token } }]",
     }
 }
 
@@ -169,17 +173,17 @@ section! {
         settle_after: Optional<Positive> => "60s",
         /// last_byte is for a store that drops a write if its body doesn't come whole. first_byte is for a
         /// store that writes while the body comes. fencegate never cuts such a write once it has begun.
-        commit_point: Choice<CommitPoint> = "last_byte",
+        commit_point: Choice<CommitPointSetting> = "last_byte",
         /// Statuses that a proxy in front of the store sends by itself. After such an answer, the write may
         /// still take effect.
-        in_doubt_statuses: List<Status> = "[502, 504]",
+        in_doubt_statuses: List<HttpStatusCode> = "[502, 504]",
         /// The Host field that the store gets, for a server with several sites. fencegate also translates the
         /// URLs in fields such as Destination and Location. If left out, the store gets the client's Host field.
         /// With s3, a signature covers that field, so fencegate refuses a request that has another one.
         host: Optional<SiteName> => "files.example.com",
         /// With this key, fencegate logs in to the store itself, and drops the credentials that clients
         /// send. fencegate reads the files again when they change.
-        credentials: Optional<CredentialKeys> => "{ basic: { username: gate, password_file: /run/secrets/store } }",
+        credentials: Optional<HttpCredentialKeys> => "{ basic: { username: gate, password_file: /run/secrets/store } }",
         /// With s3: the file with a random secret. fencegate sends it as the field Referer of each write that a rule admits,
         /// so that the store's policy can deny all other writes. `fencegate lock-down` prints that policy.
         referer_file: Optional<RandomFile> => "/run/secrets/referer",
@@ -189,7 +193,7 @@ section! {
 
 section! {
     /// Limits for clients.
-    pub struct Limits = "limits" + BodyLimitKeys {
+    pub struct HttpLimits = "limits" + BodyLimitKeys {
         /// How long the head of a request may take to arrive.
         header_timeout: Positive = "10s",
         /// How large the head of a request may be.
@@ -204,7 +208,7 @@ section! {
 
 /// The format of the gate's own error answers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Errors {
+pub enum ErrorFormat {
     /// RFC 9457, as JSON.
     Problem,
     /// The XML of S3.
@@ -213,7 +217,7 @@ pub enum Errors {
 
 /// From when on a write counts as committed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum CommitPoint {
+pub enum CommitPointSetting {
     /// Right before its last byte. The backend drops a write that doesn't come whole.
     LastByte,
     /// Right before its first byte. The backend writes while the body comes.
@@ -222,7 +226,7 @@ pub enum CommitPoint {
 
 /// Whether a connection may switch to another protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Upgrades {
+pub enum UpgradePolicy {
     /// No.
     Refuse,
     /// Yes.
@@ -231,7 +235,7 @@ pub enum Upgrades {
 
 /// Whether the backend may redirect a fenced write past the gate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Redirects {
+pub enum RedirectPolicy {
     /// No.
     Refuse,
     /// Yes.
@@ -239,20 +243,20 @@ pub enum Redirects {
 }
 
 words! {
-    Redirects: "refuse" => Redirects::Refuse, "pass" => Redirects::Pass;
-    Errors: "problem" => Errors::Problem, "s3" => Errors::S3;
-    Paths: "strict" => Paths::Strict, "lenient" => Paths::Lenient;
-    Upgrades: "refuse" => Upgrades::Refuse, "pass" => Upgrades::Pass;
-    CommitPoint: "last_byte" => CommitPoint::LastByte, "first_byte" => CommitPoint::FirstByte;
+    RedirectPolicy: "refuse" => RedirectPolicy::Refuse, "pass" => RedirectPolicy::Pass;
+    ErrorFormat: "problem" => ErrorFormat::Problem, "s3" => ErrorFormat::S3;
+    PathStrictness: "strict" => PathStrictness::Strict, "lenient" => PathStrictness::Lenient;
+    UpgradePolicy: "refuse" => UpgradePolicy::Refuse, "pass" => UpgradePolicy::Pass;
+    CommitPointSetting: "last_byte" => CommitPointSetting::LastByte, "first_byte" => CommitPointSetting::FirstByte;
 }
 
 /// The protocols inside TLS. The first one is preferred.
 const ALPN: &[&[u8]] = &[b"h2", b"http/1.1"];
 
 /// Checks the keys of a listener. `None` means that a problem was reported.
-pub fn check(reader: &mut Reader, mut keys: HttpKeys) -> Option<Configured<Settings>> {
+pub fn check(reader: &mut ConfigReader, mut keys: HttpKeys) -> Option<CheckedListener<HttpSettings>> {
     s3::imply(reader, &mut keys);
-    let settle_after = times::imply(reader, &mut keys.upstream);
+    let settle_after = timeouts::imply(reader, &mut keys.upstream);
     let backend = &keys.upstream;
     let mut listener = keys
         .listener
@@ -261,14 +265,14 @@ pub fn check(reader: &mut Reader, mut keys: HttpKeys) -> Option<Configured<Setti
     let read = keys.rules.as_deref().unwrap_or_default();
     // A paused upload that can't be cut lasts until `idle_timeout`, and only then does its doubt begin.
     let stall = match backend.commit_point {
-        CommitPoint::FirstByte => keys.limits.idle_timeout,
-        CommitPoint::LastByte => Duration::ZERO,
+        CommitPointSetting::FirstByte => keys.limits.idle_timeout,
+        CommitPointSetting::LastByte => Duration::ZERO,
     };
-    let drain = Drain { stall, settle_after };
-    let (mut rules, fences) = build_rules_with(reader, &keys.listener, drain, read, RuleKeys::build);
+    let drain = DrainDelays { stall, settle_after };
+    let (mut rules, fences) = build_rules_with(reader, &keys.listener, drain, read, HttpRuleKeys::build);
     if let Some(credentials) = &backend.credentials {
         Arc::make_mut(&mut listener).role = credentials.current().role();
-        if listener.role.is_none() || keys.listener.check_borrowers(reader, &backend.places) {
+        if listener.role.is_none() || keys.listener.check_role_clients(reader, &backend.places) {
             credentials.check_clients(reader, &keys.listener, &backend.places);
         }
         rules
@@ -283,18 +287,18 @@ pub fn check(reader: &mut Reader, mut keys: HttpKeys) -> Option<Configured<Setti
     rule::warn_of_reach(reader, (read, &rules), &keys.safe_methods, keys.unmatched.writes);
     let options = added::check(reader, &keys, (read, &rules));
     let safe_methods = keys.safe_methods.iter().map(|method| method.value.clone());
-    Some(Configured {
+    Some(CheckedListener {
         listener,
         rules: rules.len(),
         fences,
-        settings: Settings {
+        settings: HttpSettings {
             rules: Arc::new(
-                RuleSet {
+                HttpRules {
                     rules: rules.into(),
                     safe_methods: safe_methods.collect(),
                     paths: keys.paths,
                     unmatched: keys.unmatched,
-                    former: Former::under(reader.guards())
+                    former: FormerRules::with_guards(reader.guards())
                         .observing(reader.added.only_observes)
                         .for_http(keys.s3.clone(), options),
                 }
@@ -306,11 +310,11 @@ pub fn check(reader: &mut Reader, mut keys: HttpKeys) -> Option<Configured<Setti
 }
 
 /// With `upstream.host`, all of a client's names for the gate lead to the same data.
-fn check_site(reader: &mut Reader, keys: &HttpKeys, rules: &[Rule]) {
+fn check_site(reader: &mut ConfigReader, keys: &HttpKeys, rules: &[HttpRule]) {
     if keys.upstream.host.is_none() {
         return;
     }
-    let depends_on_host = |rule: &Rule| {
+    let depends_on_host = |rule: &HttpRule| {
         !rule.conditions.hosts.is_empty() || rule.fences.iter().any(|fence| fence.resource.has_host())
     };
     let message = if keys.s3.is_some() && keys.upstream.credentials.is_some() {
@@ -323,7 +327,7 @@ fn check_site(reader: &mut Reader, keys: &HttpKeys, rules: &[Rule]) {
     reader.problem_at_key(&keys.upstream.places, "host", message);
 }
 
-fn check_lock_down(reader: &mut Reader, keys: &HttpKeys) {
+fn check_lock_down(reader: &mut ConfigReader, keys: &HttpKeys) {
     let upstream = &keys.upstream;
     if upstream.referer_file.is_some() && keys.s3.is_none() {
         reader.problem_at_key(
@@ -343,7 +347,7 @@ fn check_lock_down(reader: &mut Reader, keys: &HttpKeys) {
     }
 }
 
-fn check_safe_methods(reader: &mut Reader, keys: &HttpKeys) {
+fn check_safe_methods(reader: &mut ConfigReader, keys: &HttpKeys) {
     let path = keys.places.path("safe_methods");
     reader.show_list(
         &keys.places,
@@ -361,15 +365,15 @@ fn check_safe_methods(reader: &mut Reader, keys: &HttpKeys) {
 }
 
 /// Warns of rules that are allowed, but risky.
-fn warn_of_rules(reader: &mut Reader, keys: &HttpKeys, rules: &[Rule]) {
+fn warn_of_rules(reader: &mut ConfigReader, keys: &HttpKeys, rules: &[HttpRule]) {
     let places = &keys.places;
-    let fences = |rule: &Rule| rule.mode == Mode::Enforce && !rule.fences.is_empty();
-    if keys.upgrades == Upgrades::Pass && rules.iter().any(fences) {
+    let fences = |rule: &HttpRule| rule.mode == RuleMode::Enforce && !rule.fences.is_empty();
+    if keys.upgrades == UpgradePolicy::Pass && rules.iter().any(fences) {
         let message = "fencegate can't fence an upgraded connection; use this only if the store takes no writes on such \
              connections";
         reader.warn_at_key(places, "upgrades", message);
     }
-    if keys.redirects == Redirects::Pass && rules.iter().any(fences) {
+    if keys.redirects == RedirectPolicy::Pass && rules.iter().any(fences) {
         let message = "fencegate can't fence a write that follows a redirect past it; use this only if all redirects \
              lead to an address of this gate";
         reader.warn_at_key(places, "redirects", message);

@@ -1,43 +1,44 @@
 //! The keys of one rule for HTTP.
 
-use super::captures::{Captures, conditions};
-use super::warnings::{Folders, warning_about_denied, warning_about_header, warning_about_query};
-use super::words::{
-    CookieName, FormField, Host, JsonSelector, MatchedField, Method, OptionalPathField, PathPattern,
-    QueryName, TextPattern, TokenField, XmlSelector,
+use super::captures::{CaptureMap, conditions};
+use super::scalars::{
+    CookieName, FormField, HostPatternText, HttpMethodName, JsonSelector, MatchedField, OptionalPathField,
+    PathPatternText, QueryName, TextPattern, TokenField, XmlSelector,
 };
+use super::warnings::{FolderDenyLint, warning_about_denied, warning_about_header, warning_about_query};
 use crate::config::{
-    ActionOrPass, Choice, Flag, FormatKeys, Linted, List, MaybeEmpty, OneOrMore, Optional, Pairs, Placed,
-    ReadRule, Reader, TermKeys, Text, TokenExpression, WithPlace, fences_of, warn_of_hidden, warn_of_shadows,
-    warning_about_resource,
+    ActionOrPass, Choice, CommonRuleKeys, ConfigReader, Flag, FormatKeys, Linted, List, MaybeEmpty,
+    OneOrMore, Optional, Pairs, ParsedRule, PlacedValue, Text, TokenExpression, WithPlace, fences_of,
+    warn_of_hidden_rules, warn_of_shadows, warning_about_resource,
 };
 use crate::decide::rules::{
-    Action, AddedTerms, AnyRule, Carrier, Conditions, FenceRule, NamedCapture, PathFrom, Pattern, Policy,
-    Reads, Rule, RuleTerms, Template, TokenSource, ValuePattern,
+    AnyRule, ExtraRuleTerms, HttpFence, HttpRule, HttpTokenCarrier, NamedCapture, PathFrom, PathPattern,
+    ReadPolicy, RequestConditions, ResourceTemplate, RuleAction, RuleTerms, TokenSource, UnmatchedPolicy,
+    ValuePattern,
 };
 use crate::section;
 
 section! {
     /// One rule.
-    pub struct RuleKeys = "a rule" => ReadRule<RuleKeys, FenceRule> {
-        ..terms: TermKeys,
+    pub struct HttpRuleKeys = "a rule" => ParsedRule<HttpRuleKeys, HttpFence> {
+        ..terms: CommonRuleKeys,
         /// The requests that the rule takes.
-        r#match: MatchKeys,
+        r#match: HttpMatchKeys,
         /// The methods that only read under this rule. They replace the listener's safe_methods. Write [] for a page that
         /// also writes on a GET, and [POST] for a read by POST.
-        safe_methods: Optional<MaybeEmpty<Linted<Method>>> => "[]",
+        safe_methods: Optional<MaybeEmpty<Linted<HttpMethodName>>> => "[]",
         /// Ids outside the path: in the body, the query or a header field. Each value names a resource.
-        captures: Optional<Captures> => "{ id: { json: \"$.orders[*].id\", type: int } }",
+        captures: Optional<CaptureMap> => "{ id: { json: \"$.orders[*].id\", type: int } }",
         /// The name of the resource. {name} stands for a capture of the path, or an entry of captures; {host}, {header.NAME} and
         /// {query.NAME} for these parts of the request.
         resource: Optional<Text> => "orders/{id}",
         /// Where the token is in the request.
-        token: Optional<TokenKeys>,
+        token: Optional<HttpTokenKeys>,
         /// Several resources, each with its own token, instead of resource and token.
-        fences: Optional<List<FenceKeys>>,
+        fences: Optional<List<HttpFenceKeys>>,
         /// raise compares the tokens of reads too, and a higher token raises the mark. ignore lets reads pass
         /// as if they had no token.
-        reads: Choice<Reads> = "raise",
+        reads: Choice<ReadPolicy> = "raise",
         /// Whether the store ignores letter case in names. Then two names that differ only in letter case
         /// are the same resource.
         fold_case: Flag = "false",
@@ -49,15 +50,15 @@ section! {
 
 section! {
     /// The requests that a rule takes. A condition that is left out always holds.
-    pub struct MatchKeys = "match" {
+    pub struct HttpMatchKeys = "match" {
         /// The whole path. {name} stands for one segment, and {*rest} for one or more segments at the end. Both
         /// can have fixed text beside them, as in {name}.csv. {name:int} and {name:uuid} give all spellings of an id one name.
-        path: Optional<Linted<PathPattern>> => "/orders/{id:int}",
+        path: Optional<Linted<PathPatternText>> => "/orders/{id:int}",
         /// The methods of the writes that the rule takes. If left out, it takes all writes. For reads, only
         /// the other conditions count. But a rule with action: pass takes only these methods, also among reads.
-        methods: Optional<List<WithPlace<Linted<Method>>>> => "[PUT, DELETE]",
+        methods: Optional<List<WithPlace<Linted<HttpMethodName>>>> => "[PUT, DELETE]",
         /// The host: store.test, or *.store.test for all names below it.
-        host: Optional<OneOrMore<Linted<Host>>> => "store.test",
+        host: Optional<OneOrMore<Linted<HostPatternText>>> => "store.test",
         /// Header fields that the request must have, with their values. A * stands for any characters.
         headers: Optional<Pairs<MatchedField, Linted<TextPattern>>> => "{ X-Kind: \"order-*\" }",
         /// Query fields that the request must have, with their values. A * stands for any characters.
@@ -73,12 +74,12 @@ section! {
 
 section! {
     /// A resource and its token.
-    pub struct FenceKeys = "a fence" {
+    pub struct HttpFenceKeys = "a fence" {
         /// The name of the resource. {name} stands for a capture of the path, or an entry of captures; {host}, {header.NAME} and
         /// {query.NAME} for these parts of the request.
         resource: Text => "orders/{id}",
         /// Where the token is in the request.
-        token: TokenKeys,
+        token: HttpTokenKeys,
         /// Takes the parts of the name from a path in a header field or a query field, instead of the request's own path.
         path_from: Optional<PathFromKeys>,
     }
@@ -99,7 +100,7 @@ section! {
 
 section! {
     /// Where a token is in the request. You must set exactly one of header, query and cookie.
-    pub struct TokenKeys = "token" => ReadToken {
+    pub struct HttpTokenKeys = "token" => HttpTokenSpec {
         /// The header field with the token. If you list several, a request can use any one of them.
         header: Optional<OneOrMore<WithPlace<TokenField>>> => "Fencing-Token",
         /// The query field with the token.
@@ -114,13 +115,13 @@ section! {
 
 /// Where a token is, and how it is written.
 #[derive(Clone, Debug)]
-pub struct ReadToken {
+pub struct HttpTokenSpec {
     source: TokenSource,
     form: FormatKeys,
 }
 
-impl TokenKeys {
-    fn check(self, reader: &mut Reader) -> Option<ReadToken> {
+impl HttpTokenKeys {
+    fn check(self, reader: &mut ConfigReader) -> Option<HttpTokenSpec> {
         self.form.check_step(reader);
         let places = &self.places;
         let mut written = ["header", "query", "cookie"]
@@ -137,10 +138,10 @@ impl TokenKeys {
         let carrier = match (self.header, self.query, self.cookie) {
             (Some(names), _, _) => {
                 check_duplicates(reader, names.iter())?;
-                Carrier::Header(names.into_iter().map(|name| name.value).collect())
+                HttpTokenCarrier::Header(names.into_iter().map(|name| name.value).collect())
             }
-            (None, Some(name), _) => Carrier::Query(name),
-            (None, None, Some(name)) => Carrier::Cookie(name),
+            (None, Some(name), _) => HttpTokenCarrier::Query(name),
+            (None, None, Some(name)) => HttpTokenCarrier::Cookie(name),
             (None, None, None) => {
                 let name = places.name();
                 let message = format!(
@@ -152,18 +153,18 @@ impl TokenKeys {
         };
         let (pattern, form) = (self.pattern, self.form);
         let source = TokenSource { carrier, pattern };
-        Some(ReadToken { source, form })
+        Some(HttpTokenSpec { source, form })
     }
 }
 
 /// Reports the first name of a header field that is there twice. Letter case doesn't count.
 fn check_duplicates<'n>(
-    reader: &mut Reader,
-    names: impl Iterator<Item = &'n Placed<Box<str>>>,
+    reader: &mut ConfigReader,
+    names: impl Iterator<Item = &'n PlacedValue<Box<str>>>,
 ) -> Option<()> {
-    let mut earlier: Vec<&Placed<Box<str>>> = Vec::new();
+    let mut earlier: Vec<&PlacedValue<Box<str>>> = Vec::new();
     for name in names {
-        let is_twin = |first: &&&Placed<Box<str>>| first.value.eq_ignore_ascii_case(&name.value);
+        let is_twin = |first: &&&PlacedValue<Box<str>>| first.value.eq_ignore_ascii_case(&name.value);
         if let Some(first) = earlier.iter().find(is_twin) {
             let message = format!("{} is there twice; the first one is at {}", name.value, first.at);
             reader.problem(name.at, message);
@@ -175,8 +176,8 @@ fn check_duplicates<'n>(
 }
 
 impl PathFromKeys {
-    /// The text for [`FenceRule::path_from`].
-    fn build(self, reader: &mut Reader, path: &Pattern) -> Option<Box<str>> {
+    /// The text for [`HttpFence::path_from`].
+    fn build(self, reader: &mut ConfigReader, path: &PathPattern) -> Option<Box<str>> {
         let (places, name) = (&self.places, self.places.name());
         let header = Some(self.header).filter(|name| !name.is_empty());
         let (at, message) = match (header, self.query) {
@@ -217,13 +218,13 @@ fn prefix_of<'p>(path: &'p str, written: Option<&'p str>) -> Option<&'p str> {
     (prefix.is_empty() || fits).then_some(prefix)
 }
 
-impl FenceKeys {
+impl HttpFenceKeys {
     fn build(
         self,
-        reader: &mut Reader,
-        path: &Pattern,
+        reader: &mut ConfigReader,
+        path: &PathPattern,
         captures: &[NamedCapture],
-    ) -> Option<Placed<FenceRule>> {
+    ) -> Option<PlacedValue<HttpFence>> {
         let names = path
             .captures()
             .chain(captures.iter().map(|capture| &*capture.name));
@@ -232,8 +233,8 @@ impl FenceKeys {
             "resource",
             warning_about_resource(&self.resource, names),
         );
-        let resource = Template::parse_with(&self.resource, path, captures);
-        let value = FenceRule {
+        let resource = ResourceTemplate::parse_with(&self.resource, path, captures);
+        let value = HttpFence {
             resource: reader.made(&self.places, "resource", resource)?,
             path_from: match self.path_from {
                 Some(from) => Some(from.build(reader, path)?),
@@ -244,14 +245,18 @@ impl FenceKeys {
             max_step: self.token.form.max_step,
         };
         let at = self.places.value("resource");
-        Some(Placed { at, value })
+        Some(PlacedValue { at, value })
     }
 }
 
-impl MatchKeys {
+impl HttpMatchKeys {
     /// Warns of methods and fields that clients probably never send.
-    fn warn(&self, reader: &mut Reader, action: Action) {
-        let denied = self.methods.iter().flatten().filter(|_| action == Action::Deny);
+    fn warn(&self, reader: &mut ConfigReader, action: RuleAction) {
+        let denied = self
+            .methods
+            .iter()
+            .flatten()
+            .filter(|_| action == RuleAction::Deny);
         let methods = denied.map(|method| ("methods", method.at, warning_about_denied(&method.value)));
         let headers = self.headers.iter().flatten();
         let headers = headers.map(|(name, _)| ("headers", name.at, warning_about_header(&name.value)));
@@ -268,19 +273,19 @@ impl MatchKeys {
 
 /// Warns of rules that take less than their authors probably mean.
 pub(super) fn warn_of_reach(
-    reader: &mut Reader,
-    (read, rules): (&[ReadRule<RuleKeys, FenceRule>], &[Rule]),
-    safe_methods: &[Placed<Box<str>>],
-    unmatched_writes: Policy,
+    reader: &mut ConfigReader,
+    (read, rules): (&[ParsedRule<HttpRuleKeys, HttpFence>], &[HttpRule]),
+    safe_methods: &[PlacedValue<Box<str>>],
+    unmatched_writes: UnmatchedPolicy,
 ) {
     let is_safe = |method: &str| safe_methods.iter().any(|safe| *safe.value == *method);
     warn_of_shadows(reader, read, rules, |rule, earlier| {
         rule.shadow(earlier.iter().copied(), is_safe)
     });
-    warn_of_hidden(reader, read, rules, |first, later| {
+    warn_of_hidden_rules(reader, read, rules, |first, later| {
         first.hidden_method(later, is_safe)
     });
-    let folders = Folders::of(rules, unmatched_writes);
+    let folders = FolderDenyLint::of(rules, unmatched_writes);
     for (rule, read) in rules.iter().zip(read) {
         reader.warn_at_value(&read.keys.r#match.places, "path", folders.warning(rule));
         if let Some((first, second)) = rule.clashing_fields() {
@@ -294,8 +299,8 @@ pub(super) fn warn_of_reach(
     }
 }
 
-impl RuleKeys {
-    fn check(mut self, reader: &mut Reader) -> Option<ReadRule<RuleKeys, FenceRule>> {
+impl HttpRuleKeys {
+    fn check(mut self, reader: &mut ConfigReader) -> Option<ParsedRule<HttpRuleKeys, HttpFence>> {
         check_duplicates(
             reader,
             self.r#match.headers.iter().flatten().map(|(name, _)| name),
@@ -320,7 +325,7 @@ impl RuleKeys {
             reader.problem_at_key(&self.r#match.places, "xml", message);
         }
         let single = (self.resource.take(), self.token.take());
-        let one = |places, resource, token| FenceKeys {
+        let one = |places, resource, token| HttpFenceKeys {
             places,
             resource,
             token,
@@ -331,13 +336,13 @@ impl RuleKeys {
             true => Vec::new(),
             false => fences_of(reader, about, single, self.fences.take(), one)?,
         };
-        let path = self.r#match.path.clone().unwrap_or_else(Pattern::any);
+        let path = self.r#match.path.clone().unwrap_or_else(PathPattern::any);
         self.check_captures(reader, &path, &fences);
         let captures = self.named_captures();
         let fences = fences
             .into_iter()
             .filter_map(|fence| fence.build(reader, &path, &captures));
-        Some(ReadRule {
+        Some(ParsedRule {
             fences: fences.collect(),
             terms: self.terms.clone(),
             keys: self,
@@ -345,7 +350,7 @@ impl RuleKeys {
     }
 
     /// Each named capture must have a name of its own, and be used.
-    fn check_captures(&self, reader: &mut Reader, path: &Pattern, fences: &[FenceKeys]) {
+    fn check_captures(&self, reader: &mut ConfigReader, path: &PathPattern, fences: &[HttpFenceKeys]) {
         for capture in self.captures.iter().flatten() {
             let name = &*capture.value.name;
             let problem = if path.captures().any(|in_path| in_path == name) {
@@ -370,18 +375,18 @@ impl RuleKeys {
         captures.map(|capture| capture.value.clone()).collect()
     }
 
-    fn added_terms(&self) -> Option<AddedTerms> {
+    fn added_terms(&self) -> Option<ExtraRuleTerms> {
         let matches = &self.r#match;
         let in_body = [&matches.json, &matches.xml, &matches.form];
         let conditions = in_body.into_iter().flat_map(|pairs| conditions(pairs.as_deref()));
         let safe_methods = self.safe_methods.clone().map(Into::into);
-        AddedTerms::new(safe_methods, conditions.collect(), &self.named_captures())
+        ExtraRuleTerms::new(safe_methods, conditions.collect(), &self.named_captures())
     }
 
-    pub(super) fn build(&self, fences: Box<[FenceRule]>, terms: RuleTerms) -> Rule {
+    pub(super) fn build(&self, fences: Box<[HttpFence]>, terms: RuleTerms) -> HttpRule {
         let matches = &self.r#match;
         let methods = matches.methods.as_ref();
-        Rule {
+        HttpRule {
             terms: RuleTerms {
                 action: self.action,
                 reads: self.reads,
@@ -391,10 +396,10 @@ impl RuleKeys {
             path: matches
                 .path
                 .clone()
-                .unwrap_or_else(Pattern::any)
-                .with_added(self.added_terms()),
+                .unwrap_or_else(PathPattern::any)
+                .with_extra_terms(self.added_terms()),
             methods: methods.map(|methods| methods.iter().map(|method| method.value.clone()).collect()),
-            conditions: Conditions {
+            conditions: RequestConditions {
                 hosts: matches.host.clone().unwrap_or_default().into(),
                 headers: patterns(matches.headers.as_deref()),
                 query: patterns(matches.query.as_deref()),
@@ -404,9 +409,15 @@ impl RuleKeys {
     }
 
     /// Warns of conditions that are allowed, but risky.
-    pub(super) fn warn(&self, reader: &mut Reader, rule: &Rule, safe_methods: &[Placed<Box<str>>]) {
+    pub(super) fn warn(
+        &self,
+        reader: &mut ConfigReader,
+        rule: &HttpRule,
+        safe_methods: &[PlacedValue<Box<str>>],
+    ) {
         let matches = &self.r#match;
-        let is_safe = |method: &&Placed<Box<str>>| safe_methods.iter().any(|safe| safe.value == method.value);
+        let is_safe =
+            |method: &&PlacedValue<Box<str>>| safe_methods.iter().any(|safe| safe.value == method.value);
         let listed = matches
             .methods
             .iter()
@@ -427,8 +438,8 @@ impl RuleKeys {
     }
 
     /// If `path_from` names a field, every write without that field is refused.
-    fn warn_if_all_need_a_field(&self, reader: &mut Reader, rule: &Rule) {
-        let Conditions { headers, query, .. } = &rule.conditions;
+    fn warn_if_all_need_a_field(&self, reader: &mut ConfigReader, rule: &HttpRule) {
+        let RequestConditions { headers, query, .. } = &rule.conditions;
         let warning = |field| match PathFrom::of(field) {
             PathFrom::Header(field) => {
                 let is_condition = headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(field));
@@ -440,9 +451,9 @@ impl RuleKeys {
             )),
         };
         let mut fields = rule.fences.iter().filter_map(|fence| fence.path_from.as_deref());
-        if let Some((field, cure)) = fields.find_map(warning) {
+        if let Some((field, hint)) = fields.find_map(warning) {
             let message = format!(
-                "a fence has path_from: {field}, so every write without that field is refused, also a PUT; {cure}"
+                "a fence has path_from: {field}, so every write without that field is refused, also a PUT; {hint}"
             );
             reader.warn_at_key(&self.places, "match", &message);
         }
@@ -450,7 +461,7 @@ impl RuleKeys {
 }
 
 /// The name of a field with its place in the file, and the values that the rule takes.
-type FieldPattern = (Placed<Box<str>>, ValuePattern);
+type FieldPattern = (PlacedValue<Box<str>>, ValuePattern);
 
 /// Removes the places.
 fn patterns(pairs: Option<&[FieldPattern]>) -> Box<[(Box<str>, ValuePattern)]> {

@@ -1,32 +1,32 @@
 //! The key `s3` of a listener, and what it implies for the other keys.
 
-use super::{Errors, HttpKeys};
-use crate::config::{AnyNumber, Form, Reader};
-use crate::decide::rules::{AnyRule, Domains, HostPattern, Paths, Rule};
+use super::{ErrorFormat, HttpKeys};
+use crate::config::{AnyNumber, ConfigReader, ScalarForm};
+use crate::decide::rules::{AnyRule, HostPattern, HttpRule, PathStrictness, S3Domains};
 use crate::{scalars, section};
 
 section! {
     /// An S3 store.
-    pub struct S3Keys = "s3" => Domains {
+    pub struct S3StoreKeys = "s3" => S3Domains {
         /// The host names by which clients reach the store. BUCKET.DOMAIN names a bucket, so the store must
         /// know each domain that clients use in this way. Other host names are refused. IP addresses and
         /// localhost always work, with the bucket in the path: for them, `s3: {}` is enough.
-        domains: AnyNumber<Domain> => "[s3.example.com]",
+        domains: AnyNumber<S3Domain> => "[s3.example.com]",
     }
 }
 
 scalars! {
     /// A host name of the store.
-    Domain(Box<str>): "a host name", "host names", Form::Text, Domains::parse_one;
+    S3Domain(Box<str>): "a host name", "host names", ScalarForm::Text, S3Domains::parse_one;
 }
 
-impl S3Keys {
+impl S3StoreKeys {
     #[expect(clippy::unnecessary_wraps, reason = "section! calls it")]
-    fn check(mut self, reader: &mut Reader) -> Option<Domains> {
+    fn check(mut self, reader: &mut ConfigReader) -> Option<S3Domains> {
         // Without a value, `s3: {}` would not be shown at all.
         reader.imply(&self.places, "domains", Vec::<String>::new());
-        self.domains.retain(|name| !Domains::is_address(name));
-        let domains = Domains::new(self.domains);
+        self.domains.retain(|name| !S3Domains::is_address(name));
+        let domains = S3Domains::new(self.domains);
         if let Some((inner, outer)) = domains.nested() {
             let message = format!(
                 "a store that only knows {outer} takes {inner} for a bucket, and then writes aren't fenced; use \
@@ -39,10 +39,10 @@ impl S3Keys {
 }
 
 /// Sets the defaults for an S3 store, or warns if a listener seems to have one and doesn't say so.
-pub(super) fn imply(reader: &mut Reader, keys: &mut HttpKeys) {
+pub(super) fn imply(reader: &mut ConfigReader, keys: &mut HttpKeys) {
     let places = &keys.places;
     if keys.s3.is_none() {
-        if keys.errors == Errors::S3 {
+        if keys.errors == ErrorFormat::S3 {
             let message = "without the key s3, a stale holder can get past the rules by a bucket in the host name, or by keys \
                  in a body; add s3: { domains: [the store's host names] }";
             reader.warn_at_key(places, "errors", message);
@@ -50,17 +50,17 @@ pub(super) fn imply(reader: &mut Reader, keys: &mut HttpKeys) {
         return;
     }
     if !places.has("errors") {
-        keys.errors = Errors::S3;
+        keys.errors = ErrorFormat::S3;
         reader.imply(places, "errors", "s3");
     }
     if !places.has("paths") {
-        keys.paths = Paths::Lenient;
+        keys.paths = PathStrictness::Lenient;
         reader.imply(places, "paths", "lenient");
     }
 }
 
 /// A request to S3 can touch other objects than its path names, so none passes without a fence.
-pub(super) fn refuse_passing(reader: &mut Reader, keys: &HttpKeys, rules: &[Rule]) {
+pub(super) fn refuse_passing(reader: &mut ConfigReader, keys: &HttpKeys, rules: &[HttpRule]) {
     let read = keys.rules.iter().flatten().filter(|_| keys.s3.is_some());
     for (_, read) in rules.iter().zip(read).filter(|(rule, _)| rule.passes()) {
         let message = "pass is not for a listener with the key s3, because one request can write other objects than its \
@@ -70,7 +70,7 @@ pub(super) fn refuse_passing(reader: &mut Reader, keys: &HttpKeys, rules: &[Rule
 }
 
 /// Refuses a rule for a host that names a bucket. It would never match, and its writes could pass unfenced.
-pub(super) fn check_hosts(reader: &mut Reader, keys: &HttpKeys, rules: &[Rule]) {
+pub(super) fn check_hosts(reader: &mut ConfigReader, keys: &HttpKeys, rules: &[HttpRule]) {
     let Some(domains) = &keys.s3 else { return };
     for rule in rules {
         let mut hosts = rule.conditions.hosts.iter().map(HostPattern::as_str);

@@ -2,23 +2,25 @@
 
 use std::collections::HashSet;
 
-use super::words::{Host, Method, PathPattern, TextPattern};
+use super::scalars::{HostPatternText, HttpMethodName, PathPatternText, TextPattern};
 use crate::config::{Lint, nearest};
-use crate::decide::rules::{Action, Conditions, Pattern, Policy, Rule, Syntax, warning_about_glob};
+use crate::decide::rules::{
+    HttpRule, PathPattern, PatternKind, RequestConditions, RuleAction, UnmatchedPolicy, warning_about_glob,
+};
 
-impl Lint for PathPattern {
+impl Lint for PathPatternText {
     fn warning(text: &str) -> Option<String> {
-        Pattern::warning(text)
+        PathPattern::warning(text)
     }
 }
 
 impl Lint for TextPattern {
     fn warning(text: &str) -> Option<String> {
-        warning_about_glob(text, Syntax::Value)
+        warning_about_glob(text, PatternKind::Value)
     }
 }
 
-impl Lint for Host {
+impl Lint for HostPatternText {
     fn warning(text: &str) -> Option<String> {
         let name = text.rsplit_once(':').filter(|_| !text.ends_with(']'));
         if matches!(name.map_or(text, |(name, _)| name), "_" | "0.0.0.0" | "[::]") {
@@ -33,14 +35,14 @@ impl Lint for Host {
     }
 }
 
-impl Lint for Method {
+impl Lint for HttpMethodName {
     fn warning(text: &str) -> Option<String> {
         let method = text.to_ascii_uppercase();
         if is_known(&method) {
             return None;
         }
         let several: Vec<&str> = method.split(['|', '+', '&']).collect();
-        let cure = match &*method {
+        let hint = match &*method {
             _ if several.len() > 1 => format!("write a list, as [{}]", several.join(", ")),
             "ANY" | "ALL" | "WRITE" | "WRITES" => "a rule without methods takes all writes".into(),
             _ if method.starts_with('!') => "list the methods that the rule takes".into(),
@@ -51,14 +53,14 @@ impl Lint for Method {
             "READ" | "LIST" => "did you mean GET?".into(),
             _ => format!("did you mean {}?", nearest(&method, METHODS.split(' '))?),
         };
-        Some(format!("{text:?} is not a known HTTP method; {cure}"))
+        Some(format!("{text:?} is not a known HTTP method; {hint}"))
     }
 }
 
 /// A warning about a method of a rule that denies, if the method is like no known one. A backend can have
 /// methods of its own, so other rules get no warning: a write that they miss is refused by default.
 pub(super) fn warning_about_denied(method: &str) -> Option<String> {
-    (!is_known(method) && Method::warning(method).is_none()).then(|| {
+    (!is_known(method) && HttpMethodName::warning(method).is_none()).then(|| {
         format!(
             "{method:?} is not a known HTTP method; the rule denies it only if clients send this very word"
         )
@@ -102,33 +104,33 @@ pub(super) fn warning_about_query(name: &str, value: &str) -> Option<String> {
 }
 
 /// Finds rules that deny one path, and are probably meant to deny what is below it.
-pub(super) struct Folders<'r> {
+pub(super) struct FolderDenyLint<'r> {
     /// The paths below which some rule takes something.
     with_rules: HashSet<&'r str>,
     /// Whether a write can pass below a path that no rule names.
     are_open: bool,
 }
 
-impl<'r> Folders<'r> {
-    pub(super) fn of(rules: &'r [Rule], unmatched_writes: Policy) -> Self {
+impl<'r> FolderDenyLint<'r> {
+    pub(super) fn of(rules: &'r [HttpRule], unmatched_writes: UnmatchedPolicy) -> Self {
         let paths = rules.iter().map(|rule| rule.path.as_str());
         let folders = paths.flat_map(|path| path.match_indices('/').map(move |(at, _)| &path[..at]));
-        let is_wide = |rule: &Rule| rule.action == Action::Fence && rule.path.is_open();
-        Folders {
+        let is_wide = |rule: &HttpRule| rule.action == RuleAction::Fence && rule.path.is_open();
+        FolderDenyLint {
             with_rules: folders.collect(),
-            are_open: unmatched_writes == Policy::Pass || rules.iter().any(is_wide),
+            are_open: unmatched_writes == UnmatchedPolicy::Pass || rules.iter().any(is_wide),
         }
     }
 
     /// Names of files and of an API's actions have other characters than these, or start with `_`. A rule with
     /// methods or conditions is precise on purpose.
-    pub(super) fn warning(&self, rule: &Rule) -> Option<String> {
+    pub(super) fn warning(&self, rule: &HttpRule) -> Option<String> {
         let path = rule.path.as_str();
         let is_plain = |c: char| c.is_alphanumeric() || "/-_".contains(c);
         let is_folder = path.chars().all(is_plain) && path != "/" && !path.contains("/_");
-        let denies_all = rule.action == Action::Deny
+        let denies_all = rule.action == RuleAction::Deny
             && rule.methods.is_none()
-            && rule.conditions == Conditions::default()
+            && rule.conditions == RequestConditions::default()
             && !rule.reads_body();
         (denies_all && is_folder && self.are_open && !self.with_rules.contains(path)).then(|| {
             format!(

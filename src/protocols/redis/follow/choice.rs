@@ -5,15 +5,15 @@
 
 use std::time::{Duration, Instant};
 
-use self::Unconfirmed::{Disputed, OlderEpoch, Promoting, TooFew};
-use crate::config::Url;
+use self::UnconfirmedReason::{Disputed, OlderEpoch, Promoting, TooFew};
+use crate::config::UpstreamUrl;
 
 /// What one Sentinel says.
 #[derive(Clone, Debug)]
-pub(super) struct View {
+pub(super) struct SentinelView {
     /// Who says it. One Sentinel can have several addresses.
     pub(super) id: String,
-    pub(super) primary: Url,
+    pub(super) primary: UpstreamUrl,
     pub(super) epoch: u64,
     /// How many Sentinels it knows, with itself.
     pub(super) voters: usize,
@@ -23,18 +23,18 @@ pub(super) struct View {
 }
 
 #[derive(PartialEq, Eq, Debug)]
-pub(super) enum Choice {
+pub(super) enum PrimaryChoice {
     /// The Sentinels name this server.
-    Named(Url),
+    Named(UpstreamUrl),
     /// They named this server last, and don't confirm it now.
-    Kept(Url, Unconfirmed),
+    Kept(UpstreamUrl, UnconfirmedReason),
     /// No server may be used.
-    Nobody(Unconfirmed),
+    NoPrimary(UnconfirmedReason),
 }
 
 /// Why the Sentinels confirm no server.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
-pub(super) enum Unconfirmed {
+pub(super) enum UnconfirmedReason {
     #[error("a Sentinel is promoting a replica")]
     Promoting,
     #[error(
@@ -50,37 +50,37 @@ pub(super) enum Unconfirmed {
 }
 
 #[derive(Default)]
-pub(super) struct Memory {
+pub(super) struct PrimaryChooser {
     /// The last choice, and its epoch.
-    chosen: Option<(Url, u64)>,
+    chosen: Option<(UpstreamUrl, u64)>,
     /// Since when a majority has had a lower epoch.
     outvoted_since: Option<Instant>,
 }
 
-impl Memory {
+impl PrimaryChooser {
     /// `views` are the latest answers of those that answer, among the `listed` Sentinels of the URL. `known` is
     /// the epoch of the last choice of any gate.
     pub(super) fn choose(
         &mut self,
-        mut views: Vec<&View>,
+        mut views: Vec<&SentinelView>,
         listed: usize,
         known: &mut u64,
         now: Instant,
-    ) -> Choice {
-        let answers = views.len();
+    ) -> PrimaryChoice {
+        let replies = views.len();
         views.sort_by_key(|view| (&view.id, std::cmp::Reverse(view.epoch)));
         views.dedup_by_key(|view| &view.id);
-        let listed = listed - (answers - views.len());
+        let listed = listed - (replies - views.len());
         let voters = views.iter().map(|view| view.voters).fold(listed, usize::max);
         // The URL may name only some Sentinels. One that reaches a majority has heard of their failovers.
-        let is_majority = |some: &[&View]| {
+        let is_majority = |some: &[&SentinelView]| {
             2 * some.len() > voters
                 || 2 * some.len() >= listed && some.iter().any(|view| view.reaches_majority)
         };
         let has_quorum = is_majority(&views);
         let epoch = views.iter().map(|view| view.epoch).max().unwrap_or(0);
         views.retain(|view| view.epoch == epoch);
-        let naming = |primary: &Url| -> Vec<&View> {
+        let naming = |primary: &UpstreamUrl| -> Vec<&SentinelView> {
             views
                 .iter()
                 .copied()
@@ -113,21 +113,25 @@ impl Memory {
             *known = epoch;
         }
         match self.chosen.clone() {
-            _ if !is_lower && views.iter().any(|view| view.is_promoting) => Choice::Nobody(Promoting),
-            None if !has_quorum => Choice::Nobody(TooFew),
-            None if is_lower => Choice::Nobody(OlderEpoch),
-            Some((_, chosen)) if chosen < *known && is_lower => Choice::Nobody(OlderEpoch),
+            _ if !is_lower && views.iter().any(|view| view.is_promoting) => {
+                PrimaryChoice::NoPrimary(Promoting)
+            }
+            None if !has_quorum => PrimaryChoice::NoPrimary(TooFew),
+            None if is_lower => PrimaryChoice::NoPrimary(OlderEpoch),
+            Some((_, chosen)) if chosen < *known && is_lower => PrimaryChoice::NoPrimary(OlderEpoch),
             Some((primary, chosen)) if chosen >= epoch => {
                 match (
                     has_quorum,
                     chosen == epoch && (backed.is_some() || undisputed == Some(&primary)),
                 ) {
-                    (true, true) => Choice::Named(primary),
-                    (false, _) => Choice::Kept(primary, TooFew),
-                    (true, false) => Choice::Kept(primary, if is_lower { OlderEpoch } else { Disputed }),
+                    (true, true) => PrimaryChoice::Named(primary),
+                    (false, _) => PrimaryChoice::Kept(primary, TooFew),
+                    (true, false) => {
+                        PrimaryChoice::Kept(primary, if is_lower { OlderEpoch } else { Disputed })
+                    }
                 }
             }
-            _ => Choice::Nobody(Disputed),
+            _ => PrimaryChoice::NoPrimary(Disputed),
         }
     }
 }
@@ -139,27 +143,27 @@ const OUTVOTED_MAX: Duration = Duration::from_secs(10);
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{Choice, Memory, Url, View};
+    use super::{PrimaryChoice, PrimaryChooser, SentinelView, UpstreamUrl};
 
     /// Each step comes six seconds later, and has the views of those of three Sentinels that answer: a primary and
     /// an epoch, with `!` while it promotes and `+` if it reaches a majority. A capital is a server that is only kept.
     fn chosen(listed: usize, steps: &[&str]) -> String {
-        let (mut memory, mut now) = (Memory::default(), Instant::now());
-        let view = |(at, word): (usize, &str)| View {
+        let (mut memory, mut now) = (PrimaryChooser::default(), Instant::now());
+        let view = |(at, word): (usize, &str)| SentinelView {
             id: at.to_string(),
-            primary: Url::of_address(&format!("{}:1", &word[..1])).unwrap(),
+            primary: UpstreamUrl::of_address(&format!("{}:1", &word[..1])).unwrap(),
             epoch: word[1..2].parse().unwrap(),
             voters: 3,
             reaches_majority: word.contains('+'),
             is_promoting: word.contains('!'),
         };
         let step = |words: &&str| {
-            let views: Vec<View> = words.split_whitespace().enumerate().map(view).collect();
+            let views: Vec<SentinelView> = words.split_whitespace().enumerate().map(view).collect();
             now += Duration::from_secs(6);
             match memory.choose(views.iter().collect(), listed, &mut 0, now) {
-                Choice::Named(primary) => primary.host().unwrap().to_owned(),
-                Choice::Kept(primary, _) => primary.host().unwrap().to_uppercase(),
-                Choice::Nobody(_) => "-".to_owned(),
+                PrimaryChoice::Named(primary) => primary.host().unwrap().to_owned(),
+                PrimaryChoice::Kept(primary, _) => primary.host().unwrap().to_uppercase(),
+                PrimaryChoice::NoPrimary(_) => "-".to_owned(),
             }
         };
         steps.iter().map(step).collect()

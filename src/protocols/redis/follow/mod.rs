@@ -11,29 +11,30 @@ use std::time::Instant;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use self::choice::{Choice, Memory, Unconfirmed, View};
-use self::sentinel::Sentinel;
-use self::server::Server;
-use super::link::OwnUser;
-use super::settings::Settings;
-use crate::config::{SentinelAccess, Several, Upstream, Url};
+use self::choice::{PrimaryChoice, PrimaryChooser, SentinelView, UnconfirmedReason};
+use self::sentinel::SentinelPoller;
+use self::server::RedisRolePoller;
+use super::own_connection::OwnRedisUser;
+use super::settings::RedisSettings;
+use crate::config::{SentinelAccess, ServerList, UpstreamConfig, UpstreamUrl};
 use crate::gate::upstream::{
-    Finding, Guide, PollError, PollTimes, Polled, Role, Search, keep_asking, search_writable,
+    PollError, PollResult, PollTimes, PrimarySearch, SearchHandle, ServerRole, UpstreamStatus, keep_polling,
+    search_writable,
 };
 use crate::observe::UpstreamState;
 
 /// The search for a listener's primary.
-pub(super) fn search(guide: Guide, settings: &Settings) -> Search {
-    let user = OwnUser::of(&guide.listener, settings);
+pub(super) fn search(guide: SearchHandle, settings: &RedisSettings) -> PrimarySearch {
+    let user = OwnRedisUser::of(&guide.listener, settings);
     match guide
         .listener
         .upstream
         .url
-        .several()
+        .server_list()
         .zip(guide.listener.sentinels.clone())
     {
         Some((service, access)) => Box::pin(follow(guide, service, access, user)),
-        None => search_writable(guide, move |upstream| Server {
+        None => search_writable(guide, move |upstream| RedisRolePoller {
             upstream,
             user: user.current(),
         }),
@@ -41,67 +42,67 @@ pub(super) fn search(guide: Guide, settings: &Settings) -> Search {
 }
 
 /// The server that the Sentinels have named last, and the task that asks for its role.
-struct Candidate {
-    url: Url,
-    role: Option<Result<Role, PollError>>,
+struct PrimaryCandidate {
+    url: UpstreamUrl,
+    role: Option<Result<ServerRole, PollError>>,
     _task: JoinSet<()>,
 }
 
-async fn follow(guide: Guide, service: Several, access: SentinelAccess, user: OwnUser) {
-    let (upstream, common) = (&guide.listener.upstream, &guide.listener.common);
-    let rhythm = PollTimes::of_search(upstream.connect_timeout);
-    let (tell_view, mut new_views) = mpsc::channel(service.hosts.len());
-    let (tell_role, mut new_roles) = mpsc::channel(1);
+async fn follow(guide: SearchHandle, service: ServerList, access: SentinelAccess, user: OwnRedisUser) {
+    let (upstream, common) = (&guide.listener.upstream, &guide.listener.shared_values);
+    let poll_times = PollTimes::of_search(upstream.connect_timeout);
+    let (view_sender, mut new_views) = mpsc::channel(service.hosts.len());
+    let (role_sender, mut new_roles) = mpsc::channel(1);
     let mut tasks = JoinSet::new();
-    let towards_sentinels = Upstream {
+    let towards_sentinels = UpstreamConfig {
         tls: access.tls.clone(),
         ..upstream.clone()
     };
     let of_sentinels = access
         .login
         .clone()
-        .map(|(name, password)| OwnUser::Own(name, password));
+        .map(|(name, password)| OwnRedisUser::Own(name, password));
     for (at, host) in service.hosts.iter().enumerate() {
         let (upstream, name) = (towards_sentinels.at(host), service.name.clone());
         let (own, of_servers) = (of_sentinels.clone(), user.clone());
-        let member = move || Sentinel {
+        let make_poller = move || SentinelPoller {
             upstream: upstream.clone(),
             name: name.clone(),
-            user: own.as_ref().and_then(OwnUser::current),
+            user: own.as_ref().and_then(OwnRedisUser::current),
             fallback: of_servers.current(),
         };
-        let answers = (at, tell_view.clone());
-        tasks.spawn(keep_asking(Arc::clone(common), member, rhythm, answers));
+        let replies = (at, view_sender.clone());
+        tasks.spawn(keep_polling(Arc::clone(common), make_poller, poll_times, replies));
     }
-    let mut views: Vec<Option<Result<View, PollError>>> = vec![None; service.hosts.len()];
-    let mut candidate: Option<Candidate> = None;
+    let mut views: Vec<Option<Result<SentinelView, PollError>>> = vec![None; service.hosts.len()];
+    let mut candidate: Option<PrimaryCandidate> = None;
     loop {
         // Neither branch loses an answer if the other one wins.
         tokio::select! {
-            Some((at, heard)) = new_views.recv() => views[at] = Some(heard.answer),
-            Some((url, heard)) = new_roles.recv() => {
-                let (url, heard): (Url, Polled<Role>) = (url, heard);
+            Some((at, polled)) = new_views.recv() => views[at] = Some(polled.response),
+            Some((url, polled)) = new_roles.recv() => {
+                let (url, polled): (UpstreamUrl, PollResult<ServerRole>) = (url, polled);
                 if let Some(candidate) = candidate.as_mut().filter(|candidate| candidate.url == url) {
-                    candidate.role = Some(heard.answer);
+                    candidate.role = Some(polled.response);
                 }
             }
         }
         let answered = views.iter().flatten().flatten().collect();
-        let choice = guide.with_memory(|memory: &mut Memory, known, _| {
-            memory.choose(answered, views.len(), &mut known.epoch, Instant::now())
+        let choice = guide.with_history(|chooser: &mut PrimaryChooser, known, _| {
+            chooser.choose(answered, views.len(), &mut known.epoch, Instant::now())
         });
         let Some(choice) = choice else { continue };
-        if let Choice::Named(url) | Choice::Kept(url, _) = &choice
+        if let PrimaryChoice::Named(url) | PrimaryChoice::Kept(url, _) = &choice
             && candidate.as_ref().is_none_or(|candidate| candidate.url != *url)
         {
             let (upstream, user) = (upstream.at(url), user.clone());
-            let member = move || Server {
+            let make_poller = move || RedisRolePoller {
                 upstream: upstream.clone(),
                 user: user.current(),
             };
-            let (mut task, answers) = (JoinSet::new(), (url.clone(), tell_role.clone()));
-            task.spawn(keep_asking(Arc::clone(common), member, rhythm, answers));
-            candidate = Some(Candidate {
+            let (mut task, replies) = (JoinSet::new(), (url.clone(), role_sender.clone()));
+            task.spawn(keep_polling(Arc::clone(common), make_poller, poll_times, replies));
+            candidate = Some(PrimaryCandidate {
                 url: url.clone(),
                 role: None,
                 _task: task,
@@ -114,36 +115,40 @@ async fn follow(guide: Guide, service: Several, access: SentinelAccess, user: Ow
         let role = candidate.as_ref().and_then(|candidate| candidate.role.as_ref());
         let is_complete = views.iter().all(Option::is_some);
         if let Some(finding) = finding(choice, role, &guide, (silent.collect(), is_complete)) {
-            guide.tell(finding);
+            guide.report(finding);
         }
     }
 }
 
 /// `None` means that answers are still missing, and nothing changes.
 fn finding(
-    choice: Choice,
-    role: Option<&Result<Role, PollError>>,
-    guide: &Guide,
+    choice: PrimaryChoice,
+    role: Option<&Result<ServerRole, PollError>>,
+    guide: &SearchHandle,
     (silent, is_complete): (Vec<String>, bool),
-) -> Option<Finding> {
-    let none = |why: String| Some(Finding::none([why].into_iter().chain(silent.clone())));
+) -> Option<UpstreamStatus> {
+    let none = |why: String| {
+        Some(UpstreamStatus::no_primary(
+            [why].into_iter().chain(silent.clone()),
+        ))
+    };
     let present = guide.route.server();
     let (url, warning) = match choice {
-        Choice::Nobody(Unconfirmed::TooFew) if !is_complete => return None,
+        PrimaryChoice::NoPrimary(UnconfirmedReason::TooFew) if !is_complete => return None,
         // The gate had a reason to leave this server, so the Sentinels may have replaced it.
-        Choice::Kept(url, why) if present.is_none() && guide.last_used().as_ref() == Some(&url) => {
+        PrimaryChoice::Kept(url, why) if present.is_none() && guide.last_used().as_ref() == Some(&url) => {
             return none(why.to_string()).filter(|_| is_complete);
         }
-        Choice::Nobody(why) => return none(why.to_string()),
-        Choice::Named(url) => (url, None),
-        Choice::Kept(url, why) => (url, Some(why.to_string())),
+        PrimaryChoice::NoPrimary(why) => return none(why.to_string()),
+        PrimaryChoice::Named(url) => (url, None),
+        PrimaryChoice::Kept(url, why) => (url, Some(why.to_string())),
     };
     let is_present = present.as_ref() == Some(&url);
     let warning = match role {
         None if is_present || present.is_none() => return None,
         None => return none(format!("the Sentinels name {url}, which has not answered yet")),
-        Some(Ok(Role { replica: None, .. })) => warning,
-        Some(Ok(Role {
+        Some(Ok(ServerRole { replica: None, .. })) => warning,
+        Some(Ok(ServerRole {
             replica: Some(sign), ..
         })) => {
             return none(format!(
@@ -159,5 +164,9 @@ fn finding(
         Some(_) if is_present && !is_complete => return None,
         Some(_) => UpstreamState::Unconfirmed,
     };
-    Some(Finding::of(state, Some(&url), warning.into_iter().chain(silent)))
+    Some(UpstreamStatus::of(
+        state,
+        Some(&url),
+        warning.into_iter().chain(silent),
+    ))
 }

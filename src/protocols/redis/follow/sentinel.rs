@@ -7,73 +7,77 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::choice::View;
+use super::choice::SentinelView;
 use super::server::refusal;
-use crate::base::pause::Pause;
-use crate::clients::redis::Connection;
-use crate::clients::redis::replies::{Instance, primary_address};
-use crate::config::{Upstream, Url};
-use crate::gate::upstream::{Member, PollError};
-use crate::protocols::redis::credentials::User;
-use crate::protocols::redis::link::{connect, log_in};
-use crate::wire::resp::Value;
+use crate::base::backoff::Backoff;
+use crate::clients::redis::RedisClientConnection;
+use crate::clients::redis::replies::{SentinelInstance, primary_address};
+use crate::config::{UpstreamConfig, UpstreamUrl};
+use crate::gate::upstream::{PollError, PolledServer};
+use crate::protocols::redis::credentials::RedisUser;
+use crate::protocols::redis::own_connection::{connect, log_in};
+use crate::wire::resp::RespValue;
 
-pub(super) struct Sentinel {
-    pub(super) upstream: Upstream,
+pub(super) struct SentinelPoller {
+    pub(super) upstream: UpstreamConfig,
     /// The name by which it knows the primary.
     pub(super) name: String,
-    pub(super) user: Option<Arc<User>>,
+    pub(super) user: Option<Arc<RedisUser>>,
     /// For a Sentinel that asks for a login although `user` is `None`.
-    pub(super) fallback: Option<Arc<User>>,
+    pub(super) fallback: Option<Arc<RedisUser>>,
 }
 
-impl Member for Sentinel {
-    type Link = Connection;
-    type Answer = View;
+impl PolledServer for SentinelPoller {
+    type Link = RedisClientConnection;
+    type Answer = SentinelView;
 
-    fn is_like(&self, other: &Sentinel) -> bool {
+    fn is_like(&self, other: &SentinelPoller) -> bool {
         self.upstream.connects_like(&other.upstream)
             && (&self.name, &self.user) == (&other.name, &other.user)
             && (self.user.is_some() || self.fallback == other.fallback)
     }
 
-    async fn open(&self) -> Result<Connection, PollError> {
-        let mut link = connect(&self.upstream).await?;
+    async fn open(&self) -> Result<RedisClientConnection, PollError> {
+        let mut conn = connect(&self.upstream).await?;
         if let Some(user) = &self.user {
-            log_in(&mut link, user, KEYS).await?;
+            log_in(&mut conn, user, KEYS).await?;
         } else if let Some(user) = &self.fallback
-            && matches!(link.ask(&[b"PING"]).await?, Value::Error(text) if text.starts_with(b"NOAUTH"))
+            && matches!(conn.request(&[b"PING"]).await?, RespValue::Error(text) if text.starts_with(b"NOAUTH"))
         {
-            log_in(&mut link, user, KEYS).await?;
+            log_in(&mut conn, user, KEYS).await?;
         }
-        Ok(link)
+        Ok(conn)
     }
 
     /// The epoch is asked for before the address, so that a new epoch never comes with an old address.
-    async fn ask(&self, link: &mut Connection) -> Result<View, PollError> {
+    async fn query(&self, conn: &mut RedisClientConnection) -> Result<SentinelView, PollError> {
         let name = self.name.as_bytes();
-        let questions: [&[&[u8]]; 4] = [
+        let queries: [&[&[u8]]; 4] = [
             &[b"SENTINEL", b"MASTER", name],
             &[b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", name],
             &[b"SENTINEL", b"CKQUORUM", name],
             &[b"SENTINEL", b"MYID"],
         ];
-        link.send(&questions).await?;
-        let about = link.reply().await?;
-        if let Value::Error(text) = &about {
-            let cure = match text {
+        conn.send(&queries).await?;
+        let about = conn.read_reply().await?;
+        if let RespValue::Error(text) = &about {
+            let hint = match text {
                 _ if text.starts_with(b"NO") => format!("check {KEYS}"),
                 _ => "upstream.url must name Sentinels, and a master that they monitor".to_owned(),
             };
-            return Err(refusal("SENTINEL MASTER", &about, &cure));
+            return Err(refusal("SENTINEL MASTER", &about, &hint));
         }
-        let (address, quorum, id) = (link.reply().await?, link.reply().await?, link.reply().await?);
+        let (address, quorum, id) = (
+            conn.read_reply().await?,
+            conn.read_reply().await?,
+            conn.read_reply().await?,
+        );
         let id = id
             .as_str()
             .map_or_else(|| self.upstream.url.to_string(), str::to_owned);
         view(id, &about, &address, &quorum).ok_or_else(|| {
-            let cure = format!("check {KEYS}");
-            refusal("SENTINEL GET-MASTER-ADDR-BY-NAME", &address, &cure)
+            let hint = format!("check {KEYS}");
+            refusal("SENTINEL GET-MASTER-ADDR-BY-NAME", &address, &hint)
         })
     }
 
@@ -82,27 +86,27 @@ impl Member for Sentinel {
         loop {
             // A subscription is silent, so the gate would not notice that its connection is dead.
             if timeout(SUBSCRIPTION_MAX, self.subscribe(wake)).await.is_ok() {
-                sleep(Pause::jittered(SUBSCRIPTION_PAUSE)).await;
+                sleep(Backoff::jittered(SUBSCRIPTION_PAUSE)).await;
             }
         }
     }
 }
 
-impl Sentinel {
+impl SentinelPoller {
     async fn subscribe(&self, wake: &Notify) -> Result<(), PollError> {
-        let mut link = self.open().await?;
+        let mut conn = self.open().await?;
         let words = SUBSCRIBE.split(' ').map(str::as_bytes).collect::<Vec<_>>();
-        link.send(&[&words]).await?;
+        conn.send(&[&words]).await?;
         loop {
             // After an error nothing comes, and the gate only polls.
-            link.reply().await?;
+            conn.read_reply().await?;
             wake.notify_one();
         }
     }
 }
 
-fn view(id: String, about: &Value, address: &Value, quorum: &Value) -> Option<View> {
-    let about = Instance::read(about);
+fn view(id: String, about: &RespValue, address: &RespValue, quorum: &RespValue) -> Option<SentinelView> {
+    let about = SentinelInstance::read(about);
     let step = about.failover_state;
     // Until its failover has ended, a Sentinel names the new primary, and describes the old one.
     let primary = match step {
@@ -111,9 +115,9 @@ fn view(id: String, about: &Value, address: &Value, quorum: &Value) -> Option<Vi
     };
     // In `wait_start` a Sentinel waits for votes that it may never get. A forced failover needs none.
     let is_forced = about.flags?.contains("force_failover");
-    Some(View {
+    Some(SentinelView {
         id,
-        primary: Url::of_address(&primary)?,
+        primary: UpstreamUrl::of_address(&primary)?,
         epoch: about.epoch?,
         voters: about.voters?,
         reaches_majority: quorum.text().is_some_and(|said| said.starts_with(b"OK")),

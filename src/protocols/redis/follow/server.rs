@@ -2,80 +2,80 @@
 
 use std::sync::Arc;
 
-use crate::clients::redis::Connection;
-use crate::config::Upstream;
-use crate::gate::upstream::{Member, PollError, Role};
-use crate::protocols::redis::credentials::User;
-use crate::protocols::redis::link::{connect, log_in};
-use crate::wire::resp::Value;
+use crate::clients::redis::RedisClientConnection;
+use crate::config::UpstreamConfig;
+use crate::gate::upstream::{PollError, PolledServer, ServerRole};
+use crate::protocols::redis::credentials::RedisUser;
+use crate::protocols::redis::own_connection::{connect, log_in};
+use crate::wire::resp::RespValue;
 
 /// A server that has data.
-pub(super) struct Server {
-    pub(super) upstream: Upstream,
-    pub(super) user: Option<Arc<User>>,
+pub(super) struct RedisRolePoller {
+    pub(super) upstream: UpstreamConfig,
+    pub(super) user: Option<Arc<RedisUser>>,
 }
 
-impl Member for Server {
-    type Link = Connection;
-    type Answer = Role;
+impl PolledServer for RedisRolePoller {
+    type Link = RedisClientConnection;
+    type Answer = ServerRole;
 
-    fn is_like(&self, other: &Server) -> bool {
+    fn is_like(&self, other: &RedisRolePoller) -> bool {
         self.upstream.connects_like(&other.upstream) && self.user == other.user
     }
 
-    async fn open(&self) -> Result<Connection, PollError> {
-        let mut link = connect(&self.upstream).await?;
+    async fn open(&self) -> Result<RedisClientConnection, PollError> {
+        let mut conn = connect(&self.upstream).await?;
         if let Some(user) = &self.user {
-            log_in(&mut link, user, "upstream.username and upstream.password_file").await?;
+            log_in(&mut conn, user, "upstream.username and upstream.password_file").await?;
         }
-        Ok(link)
+        Ok(conn)
     }
 
     /// Every user may send `HELLO`, and its reply has the role. Servers before version 6 only have `ROLE`.
-    async fn ask(&self, link: &mut Connection) -> Result<Role, PollError> {
-        let hello = link.ask(&[b"HELLO", b"2"]).await?;
+    async fn query(&self, conn: &mut RedisClientConnection) -> Result<ServerRole, PollError> {
+        let hello = conn.request(&[b"HELLO", b"2"]).await?;
         let role = match hello.get(b"role") {
             Some(role) => role.clone(),
-            None => match link.ask(&[b"ROLE"]).await? {
-                Value::List(parts) => parts.into_iter().next().unwrap_or(Value::Null),
+            None => match conn.request(&[b"ROLE"]).await? {
+                RespValue::List(parts) => parts.into_iter().next().unwrap_or(RespValue::Null),
                 other => other,
             },
         };
         let replica = match &role {
-            Value::Text(role) if [&b"master"[..], b"primary"].contains(&&role[..]) => None,
-            Value::Text(role) if role == b"sentinel" => Some("it is a Sentinel"),
-            Value::Text(_) => Some("it is a replica"),
+            RespValue::Text(role) if [&b"master"[..], b"primary"].contains(&&role[..]) => None,
+            RespValue::Text(role) if role == b"sentinel" => Some("it is a Sentinel"),
+            RespValue::Text(_) => Some("it is a replica"),
             other => {
-                let cure = "give upstream a username and a password_file of a user who may log in there";
-                return Err(refusal("ROLE", other, cure));
+                let hint = "give upstream a username and a password_file of a user who may log in there";
+                return Err(refusal("ROLE", other, hint));
             }
         };
         let is_cluster_up = match hello.get(b"mode") {
-            Some(Value::Text(mode)) if mode == b"cluster" => {
-                let info = link.ask(&[b"CLUSTER", b"INFO"]).await?;
-                Some(!matches!(info, Value::Text(info) if info.starts_with(b"cluster_state:fail")))
+            Some(RespValue::Text(mode)) if mode == b"cluster" => {
+                let info = conn.request(&[b"CLUSTER", b"INFO"]).await?;
+                Some(!matches!(info, RespValue::Text(info) if info.starts_with(b"cluster_state:fail")))
             }
             _ => None,
         };
-        Ok(Role {
+        Ok(ServerRole {
             replica,
             is_cluster_up,
-            ..Role::default()
+            ..ServerRole::default()
         })
     }
 }
 
 /// For a reply that is not the answer.
-pub(super) fn refusal(question: &str, reply: &Value, cure: &str) -> PollError {
-    let Value::Error(text) = reply else {
-        return PollError::Refuses(format!("it doesn't answer {question} like Redis"));
+pub(super) fn refusal(query: &str, reply: &RespValue, hint: &str) -> PollError {
+    let RespValue::Error(text) = reply else {
+        return PollError::Refused(format!("it doesn't answer {query} like Redis"));
     };
     let text = PollError::quoted(String::from_utf8_lossy(text));
     match ["BUSY", "LOADING", "ERR max number"]
         .iter()
         .any(|word| text.starts_with(word))
     {
-        true => PollError::Silent(text),
-        false => PollError::Refuses(format!("it answers {question} with \"{text}\"; {cure}")),
+        true => PollError::NoResponse(text),
+        false => PollError::Refused(format!("it answers {query} with \"{text}\"; {hint}")),
     }
 }

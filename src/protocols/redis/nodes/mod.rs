@@ -22,19 +22,19 @@ use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
-use self::routes::Routes;
-use self::survey::{Backend, Survey};
-use super::Gate;
-use crate::config::Listener;
+use self::routes::ListenerFinder;
+use self::survey::{NodeListener, TopologySurvey};
+use super::RedisGate;
+use crate::config::ListenerConfig;
 use crate::observe::paced;
-use crate::wire::resp::addresses::{Listing, Node, Route, Withheld, rewrite};
+use crate::wire::resp::addresses::{AddressListing, ClusterNode, NodeRoute, RewriteError, rewrite};
 use crate::wire::resp::write_error;
 
 /// The Redis listeners of one configuration, and what is known about their servers.
 #[derive(Debug)]
-struct Directory {
-    backends: Vec<Backend>,
-    survey: ArcSwap<Survey>,
+struct NodeDirectory {
+    backends: Vec<NodeListener>,
+    survey: ArcSwap<TopologySurvey>,
     /// Held during a survey.
     surveying: tokio::sync::Mutex<()>,
     /// A survey that nobody waits for is under way.
@@ -44,26 +44,26 @@ struct Directory {
 }
 
 /// The value that a client gets.
-pub(super) enum Translated {
+pub(super) enum TranslatedValue {
     Now(Vec<u8>),
     /// It comes after a survey.
     Later(BoxFuture<'static, Vec<u8>>),
 }
 
 /// A value from a server, and its way to the client.
-struct Translation {
-    directory: Arc<Directory>,
-    listener: Arc<Listener>,
+struct AddressTranslation {
+    directory: Arc<NodeDirectory>,
+    listener: Arc<ListenerConfig>,
     /// The address to which the client has connected.
     reached: Option<SocketAddr>,
-    listing: Listing,
+    listing: AddressListing,
     value: Vec<u8>,
 }
 
 /// The result of a translation with what is known now.
-struct Attempt {
-    value: Result<Vec<u8>, Withheld>,
-    missing: Vec<Node>,
+struct TranslationAttempt {
+    value: Result<Vec<u8>, RewriteError>,
+    missing: Vec<ClusterNode>,
 }
 
 /// A survey that is older is made again when it is used.
@@ -77,24 +77,24 @@ const MISSING_MAX: usize = 1024;
 
 /// Translates a whole value for a client of this gate.
 pub(super) fn translate(
-    gate: &Gate,
+    gate: &RedisGate,
     reached: Option<SocketAddr>,
-    listing: Listing,
+    listing: AddressListing,
     value: Vec<u8>,
-) -> Translated {
-    let translation = Translation {
-        directory: gate.siblings().shared(Directory::new),
+) -> TranslatedValue {
+    let translation = AddressTranslation {
+        directory: gate.siblings().shared(NodeDirectory::new),
         listener: Arc::clone(&gate.listener),
         reached,
         listing,
         value,
     };
     let attempt = translation.attempt();
-    if !translation.directory.has_news_in(&attempt) {
-        return Translated::Now(translation.finish(attempt));
+    if !translation.directory.has_new_missing_node(&attempt) {
+        return TranslatedValue::Now(translation.finish(attempt));
     }
     let since = Instant::now();
-    Translated::Later(Box::pin(async move {
+    TranslatedValue::Later(Box::pin(async move {
         let survey = Arc::clone(&translation.directory).survey_after(since, listing);
         // In a task of its own, so that it is finished even if each client gives up before that.
         let _it_can_only_end = tokio::spawn(survey).await;
@@ -102,10 +102,10 @@ pub(super) fn translate(
     }))
 }
 
-impl Translation {
-    fn attempt(&self) -> Attempt {
+impl AddressTranslation {
+    fn attempt(&self) -> TranslationAttempt {
         let survey = self.directory.survey.load();
-        let routes = Routes::new(&self.directory.backends, &survey, &self.listener, self.reached);
+        let routes = ListenerFinder::new(&self.directory.backends, &survey, &self.listener, self.reached);
         let (mut missing, mut uses_survey) = (Vec::new(), false);
         // A list of slots can name one node thousands of times.
         let mut known = HashMap::new();
@@ -116,7 +116,7 @@ impl Translation {
                     routes.by_survey(node)
                 });
                 missing.extend(route.is_none().then(|| node.clone()));
-                route.unwrap_or(Route::Nowhere)
+                route.unwrap_or(NodeRoute::Nowhere)
             });
             route.clone()
         });
@@ -127,37 +127,37 @@ impl Translation {
         if uses_survey && survey.began.is_some_and(|began| began.elapsed() > age_max) {
             self.directory.renew(self.listing);
         }
-        Attempt { value, missing }
+        TranslationAttempt { value, missing }
     }
 
-    fn finish(&self, attempt: Attempt) -> Vec<u8> {
+    fn finish(&self, attempt: TranslationAttempt) -> Vec<u8> {
         let listener = &*self.listener.name;
         let text = match attempt.value {
             Ok(value) => {
                 for node in attempt
                     .missing
                     .iter()
-                    .filter(|node| self.directory.note_missing(node))
+                    .filter(|node| self.directory.record_missing(node))
                 {
                     tracing::info!(listener, %node, "a server has no listener, so clients don't get its address");
                 }
                 return value;
             }
-            Err(Withheld::NoRoute(node)) => {
+            Err(RewriteError::NoRoute(node)) => {
                 attempt
                     .missing
                     .iter()
-                    .for_each(|node| _ = self.directory.note_missing(node));
-                let cure = self.cure(&node);
-                paced!(warn, listener, %node, cure, "a client needs a node that has no listener, and gets an error");
+                    .for_each(|node| _ = self.directory.record_missing(node));
+                let hint = self.hint(&node);
+                paced!(warn, listener, %node, cure = hint, "a client needs a node that has no listener, and gets an error");
                 let id = node
                     .id
                     .as_ref()
                     .map(|id| format!(" ({id:.40})"))
                     .unwrap_or_default();
-                format!("FENCED no listener for the node {node}{id}: {cure}")
+                format!("FENCED no listener for the node {node}{id}: {hint}")
             }
-            Err(Withheld::Unreadable) => {
+            Err(RewriteError::Unreadable) => {
                 let listing = self.listing;
                 paced!(
                     warn,
@@ -173,32 +173,32 @@ impl Translation {
         error
     }
 
-    fn cure(&self, node: &Node) -> String {
-        let cure = match node.hosts.is_empty() {
+    fn hint(&self, node: &ClusterNode) -> String {
+        let hint = match node.hosts.is_empty() {
             true => "add a listener for it, and reload".into(),
             false => format!("add a listener with upstream.url tcp://{node}, and reload"),
         };
         let survey = self.directory.survey.load();
         let mut findings = self.directory.backends.iter().zip(&survey.findings);
-        let trouble =
-            findings.find_map(|(backend, found)| Some((&backend.listener.name, found.trouble.as_ref()?)));
-        match trouble {
+        let error =
+            findings.find_map(|(backend, found)| Some((&backend.listener.name, found.error.as_ref()?)));
+        match error {
             Some((name, why)) => {
-                format!("{cure}. It may also be the server of listener {name}, which can't be asked: {why}")
+                format!("{hint}. It may also be the server of listener {name}, which can't be asked: {why}")
             }
-            None => cure,
+            None => hint,
         }
     }
 }
 
-impl Directory {
-    fn new(gates: Vec<Arc<Gate>>) -> Directory {
-        let backend = |gate: Arc<Gate>| Backend {
+impl NodeDirectory {
+    fn new(gates: Vec<Arc<RedisGate>>) -> NodeDirectory {
+        let backend = |gate: Arc<RedisGate>| NodeListener {
             listener: Arc::clone(&gate.listener),
             settings: Arc::clone(&gate.settings),
-            followed: gate.route().filter(|route| route.is_followed()).cloned(),
+            followed: gate.route().filter(|route| route.follows_primary()).cloned(),
         };
-        Directory {
+        NodeDirectory {
             backends: gates.into_iter().map(backend).collect(),
             survey: ArcSwap::default(),
             surveying: tokio::sync::Mutex::default(),
@@ -208,19 +208,19 @@ impl Directory {
     }
 
     /// Whether a node is missing for which no survey has looked.
-    fn has_news_in(&self, attempt: &Attempt) -> bool {
+    fn has_new_missing_node(&self, attempt: &TranslationAttempt) -> bool {
         let known = self.missing.lock();
         known.len() < MISSING_MAX && attempt.missing.iter().any(|node| !known.contains(&name_of(node)))
     }
 
     /// True the first time.
-    fn note_missing(&self, node: &Node) -> bool {
+    fn record_missing(&self, node: &ClusterNode) -> bool {
         let mut known = self.missing.lock();
         known.len() < MISSING_MAX && known.insert(name_of(node))
     }
 
     /// Ends when there is a survey that has begun after this time. Each step of a survey has a time limit.
-    async fn survey_after(self: Arc<Self>, since: Instant, listing: Listing) {
+    async fn survey_after(self: Arc<Self>, since: Instant, listing: AddressListing) {
         let _only_one = self.surveying.lock().await;
         let earlier = self.survey.load_full();
         if let Some(began) = earlier.began {
@@ -229,12 +229,12 @@ impl Directory {
             }
             tokio::time::sleep_until((began + SURVEY_PAUSE).into()).await;
         }
-        let survey = Survey::make(&self.backends, &earlier, is_monitored(listing)).await;
+        let survey = TopologySurvey::make(&self.backends, &earlier, is_monitored(listing)).await;
         self.survey.store(Arc::new(survey));
     }
 
     /// Starts a survey, and doesn't wait for it.
-    fn renew(self: &Arc<Self>, listing: Listing) {
+    fn renew(self: &Arc<Self>, listing: AddressListing) {
         if !self.is_renewing.swap(true, Ordering::Relaxed) {
             let directory = Arc::clone(self);
             tokio::spawn(async move {
@@ -245,11 +245,11 @@ impl Directory {
     }
 }
 
-fn is_monitored(listing: Listing) -> bool {
-    matches!(listing, Listing::Role | Listing::Info)
+fn is_monitored(listing: AddressListing) -> bool {
+    matches!(listing, AddressListing::Role | AddressListing::Info)
 }
 
 /// Without a host, only the slot tells nodes with the same port apart.
-fn name_of(node: &Node) -> String {
+fn name_of(node: &ClusterNode) -> String {
     format!("{node} {:?}", node.slot.filter(|_| node.hosts.is_empty()))
 }

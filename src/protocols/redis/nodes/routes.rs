@@ -3,31 +3,31 @@
 use std::cmp::Reverse;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use super::survey::{Answer, Backend, Member, Survey, is_at};
-use crate::config::Listener;
-use crate::wire::resp::addresses::{Endpoint, Node, Route, Slot};
+use super::survey::{NodeListener, ResponderKind, SurveyedNode, TopologySurvey, is_at};
+use crate::config::ListenerConfig;
+use crate::wire::resp::addresses::{ClientEndpoint, ClusterNode, NodeRoute, RedirectSlot};
 
 /// The routes for one client.
-pub(super) struct Routes<'r> {
-    backends: &'r [Backend],
-    survey: &'r Survey,
+pub(super) struct ListenerFinder<'r> {
+    backends: &'r [NodeListener],
+    survey: &'r TopologySurvey,
     /// The index of the client's listener. `None` if a reload has removed it, or given it another server.
     own: Option<usize>,
     /// The address to which the client has connected.
     reached: Option<SocketAddr>,
 }
 
-impl<'r> Routes<'r> {
+impl<'r> ListenerFinder<'r> {
     pub(super) fn new(
-        backends: &'r [Backend],
-        survey: &'r Survey,
-        listener: &Listener,
+        backends: &'r [NodeListener],
+        survey: &'r TopologySurvey,
+        listener: &ListenerConfig,
         reached: Option<SocketAddr>,
-    ) -> Routes<'r> {
+    ) -> ListenerFinder<'r> {
         let mut listeners = backends.iter().map(|backend| &backend.listener);
         let own =
             listeners.position(|one| one.bind == listener.bind && one.upstream.url == listener.upstream.url);
-        Routes {
+        ListenerFinder {
             backends,
             survey,
             own,
@@ -36,33 +36,35 @@ impl<'r> Routes<'r> {
     }
 
     /// The route, if the node has the address of an upstream or of a listener.
-    pub(super) fn by_configuration(&self, node: &Node) -> Option<Route> {
+    pub(super) fn by_configuration(&self, node: &ClusterNode) -> Option<NodeRoute> {
         if let Some(at) = self.best(|at| self.backends[at].is_upstream(node)) {
-            return self.endpoint(at).map(Route::To);
+            return self.endpoint(at).map(NodeRoute::To);
         }
         let is_listener = |at| {
             self.endpoint(at)
                 .is_some_and(|endpoint| is_at(node, &endpoint.host, endpoint.port))
         };
         if self.best(is_listener).is_some() {
-            return Some(Route::Unchanged);
+            return Some(NodeRoute::Unchanged);
         }
         let is_bound = |at| self.bound(at).is_some_and(|bound| is_at_socket(node, bound));
-        self.endpoint(self.best(is_bound)?).map(Route::To)
+        self.endpoint(self.best(is_bound)?).map(NodeRoute::To)
     }
 
     /// The route by what the servers and the name service have said.
-    pub(super) fn by_survey(&self, node: &Node) -> Option<Route> {
+    pub(super) fn by_survey(&self, node: &ClusterNode) -> Option<NodeRoute> {
         self.survey.began?;
-        let (findings, member) = (&self.survey.findings, self.member(node));
-        let mut known = member.map_or(node, |member| &member.node).clone();
+        let (findings, cluster_node) = (&self.survey.findings, self.cluster_node(node));
+        let mut known = cluster_node
+            .map_or(node, |cluster_node| &cluster_node.node)
+            .clone();
         let resolved = findings.iter().filter_map(|found| found.primary.as_ref());
         for (_, ips) in resolved.filter(|(name, _)| node.hosts.contains(name)) {
             known.hosts.extend(ips.iter().map(IpAddr::to_string));
         }
         // A node without a host has that of the server which has replied.
         if node.hosts.is_empty()
-            && let Some(own) = self.own.filter(|own| findings[*own].members.is_empty())
+            && let Some(own) = self.own.filter(|own| findings[*own].nodes.is_empty())
         {
             known.hosts.extend(self.backends[own].host().map(str::to_owned));
         }
@@ -75,20 +77,22 @@ impl<'r> Routes<'r> {
                 .iter()
                 .any(|address| is_at_socket(&known, *address))
         };
-        let has_id = |at: usize| member.is_some_and(|member| findings[at].id() == member.node.id.as_deref());
+        let has_id = |at: usize| {
+            cluster_node.is_some_and(|cluster_node| findings[at].id() == cluster_node.node.id.as_deref())
+        };
         let found = self.best(|at| has_address(at) || has_id(at));
         let found = found.or(self.own.filter(|_| node.is_myself));
         let is_advertised = found.is_some_and(|at| self.backends[at].settings.keys.advertise.is_some());
-        if !is_advertised && member.is_some_and(|member| self.announces_a_gate(member)) {
-            return Some(Route::Unchanged);
+        if !is_advertised && cluster_node.is_some_and(|cluster_node| self.announces_a_gate(cluster_node)) {
+            return Some(NodeRoute::Unchanged);
         }
-        self.endpoint(found?).map(Route::To)
+        self.endpoint(found?).map(NodeRoute::To)
     }
 
     /// What the client's server knows about the node.
-    fn member(&self, node: &Node) -> Option<&'r Member> {
-        let members = &self.survey.findings[self.own?].members;
-        let fits = |Member { node: known, .. }: &&Member| {
+    fn cluster_node(&self, node: &ClusterNode) -> Option<&'r SurveyedNode> {
+        let nodes = &self.survey.findings[self.own?].nodes;
+        let fits = |SurveyedNode { node: known, .. }: &&SurveyedNode| {
             let has_no_host = node.hosts.is_empty() || known.hosts.is_empty() && node.id.is_some();
             node.id.as_ref().is_none_or(|id| known.id.as_ref() == Some(id))
                 && known.ports.iter().any(|port| node.ports.contains(port))
@@ -96,27 +100,29 @@ impl<'r> Routes<'r> {
                 // No server redirects to itself.
                 && !(known.is_myself && node.slot.is_some() && node.hosts.is_empty())
         };
-        let fitting: Vec<&Member> = members.iter().filter(fits).collect();
+        let fitting: Vec<&SurveyedNode> = nodes.iter().filter(fits).collect();
         if let [only] = fitting[..] {
             return Some(only);
         }
-        let myself = members.iter().find(|member| member.node.is_myself);
-        fitting.into_iter().find(|member| match node.slot {
-            Some(Slot::Owned(slot)) => member.has(slot),
-            Some(Slot::Coming(slot)) => myself.is_some_and(|myself| myself.gives(slot, member)),
+        let myself = nodes.iter().find(|cluster_node| cluster_node.node.is_myself);
+        fitting.into_iter().find(|cluster_node| match node.slot {
+            Some(RedirectSlot::Owned(slot)) => cluster_node.has(slot),
+            Some(RedirectSlot::Coming(slot)) => {
+                myself.is_some_and(|myself| myself.is_migrating(slot, cluster_node))
+            }
             None => false,
         })
     }
 
     /// Whether the node tells clients the address of a gate in place of its own (`cluster-announce-port`).
-    fn announces_a_gate(&self, member: &Member) -> bool {
-        let answers = || {
-            member
+    fn announces_a_gate(&self, cluster_node: &SurveyedNode) -> bool {
+        let replies = || {
+            cluster_node
                 .addresses()
-                .filter_map(|address| self.survey.answers.get(&address))
+                .filter_map(|address| self.survey.responders.get(&address))
         };
-        answers().any(|(answer, _)| *answer == Answer::Gate)
-            && answers().all(|(answer, _)| *answer != Answer::Server)
+        replies().any(|(reply, _)| *reply == ResponderKind::Gate)
+            && replies().all(|(reply, _)| *reply != ResponderKind::Server)
     }
 
     /// Of the listeners that fit, the one that is most like the client's own.
@@ -136,8 +142,8 @@ impl<'r> Routes<'r> {
     }
 
     /// The address of a listener for this client.
-    fn endpoint(&self, at: usize) -> Option<Endpoint> {
-        let Backend {
+    fn endpoint(&self, at: usize) -> Option<ClientEndpoint> {
+        let NodeListener {
             listener, settings, ..
         } = &self.backends[at];
         let bound = self.bound(at);
@@ -146,7 +152,7 @@ impl<'r> Routes<'r> {
             None => (bound?.ip().to_string(), bound?.port()),
         };
         let has_tls = listener.tls.is_some();
-        Some(Endpoint { host, port, has_tls })
+        Some(ClientEndpoint { host, port, has_tls })
     }
 
     /// The address of a listener's socket for this client.
@@ -168,7 +174,7 @@ fn seen_from(reached: IpAddr, bind: SocketAddr) -> Option<SocketAddr> {
     (bind.port() != 0).then(|| SocketAddr::new(ip, bind.port()))
 }
 
-fn is_at_socket(node: &Node, address: SocketAddr) -> bool {
+fn is_at_socket(node: &ClusterNode, address: SocketAddr) -> bool {
     node.ports.contains(&address.port()) && is_at(node, &address.ip().to_string(), address.port())
 }
 

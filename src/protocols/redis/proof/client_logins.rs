@@ -8,25 +8,28 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use crate::config::Url;
-use crate::protocols::redis::credentials::User;
+use crate::config::UpstreamUrl;
+use crate::protocols::redis::credentials::RedisUser;
 
 /// A user, or `None` for a connection that doesn't log in.
-pub(super) type Login = Option<Arc<User>>;
+pub(super) type OptionalUser = Option<Arc<RedisUser>>;
 
 /// The gate may use this login until the value is dropped.
-pub(in crate::protocols::redis) struct ClientLogin {
-    upstream: Url,
-    login: Login,
+pub(in crate::protocols::redis) struct SharedClientLogin {
+    upstream: UpstreamUrl,
+    login: OptionalUser,
 }
 
 /// They don't belong to a gate, because a client may wait under an earlier configuration.
-static LOGINS: Mutex<Vec<Weak<ClientLogin>>> = Mutex::new(Vec::new());
+static LOGINS: Mutex<Vec<Weak<SharedClientLogin>>> = Mutex::new(Vec::new());
 
-impl ClientLogin {
-    pub(in crate::protocols::redis) fn new(upstream: &Url, login: Login) -> Arc<ClientLogin> {
+impl SharedClientLogin {
+    pub(in crate::protocols::redis) fn new(
+        upstream: &UpstreamUrl,
+        login: OptionalUser,
+    ) -> Arc<SharedClientLogin> {
         let upstream = upstream.clone();
-        let shared = Arc::new(ClientLogin { upstream, login });
+        let shared = Arc::new(SharedClientLogin { upstream, login });
         let mut logins = LOGINS.lock();
         if logins.len() == logins.capacity() {
             logins.retain(|shared| shared.strong_count() > 0);
@@ -37,7 +40,7 @@ impl ClientLogin {
 }
 
 /// The logins that are shared for this upstream, the latest first.
-pub(super) fn available(upstream: &Url) -> Vec<Login> {
+pub(super) fn available(upstream: &UpstreamUrl) -> Vec<OptionalUser> {
     let logins = LOGINS.lock();
     let logins = logins.iter().rev().filter_map(Weak::upgrade);
     logins

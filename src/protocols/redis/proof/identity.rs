@@ -4,15 +4,15 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::{Target, Url};
-use crate::gate::upstream::Conn;
-use crate::wire::resp::Value;
+use crate::config::{UpstreamTarget, UpstreamUrl};
+use crate::gate::upstream::UpstreamConn;
+use crate::wire::resp::RespValue;
 
 pub(in crate::protocols::redis) const CLIENT_ID: &[&[u8]] = &[b"CLIENT", b"ID"];
 
 /// One connection at one run of a server. A run never uses an id twice, but the next run does.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(in crate::protocols::redis) struct SessionId {
+pub(in crate::protocols::redis) struct RedisSessionId {
     /// The version of this record.
     redis: u32,
     /// The host and port that the gate has connected to. `None` for a Unix socket.
@@ -29,23 +29,23 @@ const VERSION: u32 = 1;
 /// don't read this version.
 const VERSION_UNCOVERED: u32 = 2;
 
-impl SessionId {
+impl RedisSessionId {
     pub(in crate::protocols::redis) fn new(
-        conn: Option<&Conn>,
+        conn: Option<&UpstreamConn>,
         run_id: String,
         id: i64,
         is_covered: bool,
-    ) -> SessionId {
+    ) -> RedisSessionId {
         let server = conn
-            .and_then(Conn::server)
+            .and_then(UpstreamConn::server)
             .and_then(|server| match &server.target {
-                Target::Tcp { host, port } => Some((host.clone(), *port)),
-                Target::Unix { .. } => None,
+                UpstreamTarget::Tcp { host, port } => Some((host.clone(), *port)),
+                UpstreamTarget::Unix { .. } => None,
             });
-        SessionId {
+        RedisSessionId {
             redis: if is_covered { VERSION } else { VERSION_UNCOVERED },
             server,
-            address: conn.and_then(Conn::resolved_address),
+            address: conn.and_then(UpstreamConn::resolved_address),
             run_id,
             id,
         }
@@ -55,8 +55,8 @@ impl SessionId {
         serde_json::to_string(self).expect("texts and numbers can be written")
     }
 
-    pub(super) fn parse(text: &str) -> Option<SessionId> {
-        let session: SessionId = serde_json::from_str(text).ok()?;
+    pub(super) fn parse(text: &str) -> Option<RedisSessionId> {
+        let session: RedisSessionId = serde_json::from_str(text).ok()?;
         (matches!(session.redis, VERSION | VERSION_UNCOVERED) && session.id > 0).then_some(session)
     }
 
@@ -64,24 +64,24 @@ impl SessionId {
         self.address.or_else(|| self.server.as_ref()?.0.parse().ok())
     }
 
-    pub(super) fn server(&self) -> Option<Url> {
+    pub(super) fn server(&self) -> Option<UpstreamUrl> {
         let (host, port) = self.server.clone()?;
-        Some(Url {
+        Some(UpstreamUrl {
             scheme: "tcp",
-            target: Target::Tcp { host, port },
+            target: UpstreamTarget::Tcp { host, port },
         })
     }
 }
 
 /// The id in an answer to [`CLIENT_ID`] or to `HELLO`.
-pub(in crate::protocols::redis) fn client_id(answer: &Value) -> Option<i64> {
-    let id = answer.get(b"id").unwrap_or(answer).integer();
+pub(in crate::protocols::redis) fn client_id(reply: &RespValue) -> Option<i64> {
+    let id = reply.get(b"id").unwrap_or(reply).integer();
     id.filter(|id| *id > 0)
 }
 
 /// The client's address in an answer to `CLIENT INFO` or to `CLIENT LIST ID`. Clients at a Unix socket have none.
-pub(in crate::protocols::redis) fn client_address(answer: &Value) -> Option<&str> {
-    let address = answer
+pub(in crate::protocols::redis) fn client_address(reply: &RespValue) -> Option<&str> {
+    let address = reply
         .as_str()?
         .split(' ')
         .find_map(|field| field.strip_prefix("addr="));
@@ -90,25 +90,25 @@ pub(in crate::protocols::redis) fn client_address(answer: &Value) -> Option<&str
 
 #[cfg(test)]
 mod tests {
-    use super::{SessionId, Value, client_address};
+    use super::{RedisSessionId, RespValue, client_address};
 
     const RUN: &str = "5c1f0d2a9b8e4c7d6f3a1b0e9d8c7b6a5f4e3d2c";
 
     #[test]
     fn a_stored_identity_stays_readable_and_another_version_is_not_guessed_at() {
         let stored = format!(r#"{{"redis":1,"server":["::1",6379],"run_id":"{RUN}","id":7}}"#);
-        let session = SessionId::parse(&stored).unwrap();
+        let session = RedisSessionId::parse(&stored).unwrap();
         assert_eq!(session.server().unwrap().to_string(), "tcp://[::1]:6379");
         assert_eq!(session.text(), stored);
         let named = stored.replace(r#""::1",6379],"#, r#""cache",6379],"address":"::1","#);
-        assert_eq!(SessionId::parse(&named).unwrap().text(), named);
-        assert_eq!(SessionId::parse(&stored.replace(":1,", ":3,")), None);
-        assert_eq!(SessionId::parse(r#"{"pid":7}"#), None);
+        assert_eq!(RedisSessionId::parse(&named).unwrap().text(), named);
+        assert_eq!(RedisSessionId::parse(&stored.replace(":1,", ":3,")), None);
+        assert_eq!(RedisSessionId::parse(r#"{"pid":7}"#), None);
     }
 
     #[test]
     fn a_unix_socket_tells_no_clients_apart() {
-        let line = |address: &str| Value::Text(format!("id=3 addr={address} laddr=a:1").into_bytes());
+        let line = |address: &str| RespValue::Text(format!("id=3 addr={address} laddr=a:1").into_bytes());
         assert_eq!(client_address(&line("10.0.0.1:50")), Some("10.0.0.1:50"));
         assert_eq!(client_address(&line("/run/redis.sock:0")), None);
     }

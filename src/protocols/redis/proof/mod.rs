@@ -1,14 +1,14 @@
 //! Proof for Redis: ends old sessions at their server, and sees that they are gone.
 //!
 //! A server runs one command at a time. So when it says that it has no client with an id, no command of that client
-//! runs, and none will. Only the run that gave the id is asked to end it. `parts.rs` finds the servers for which
+//! runs, and none will. Only the run that gave the id is asked to end it. `modules.rs` finds the servers for which
 //! this doesn't hold.
 
+mod capabilities;
 mod client_logins;
 pub(super) mod identity;
+pub(super) mod modules;
 mod own_login;
-pub(super) mod parts;
-mod survey;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -17,39 +17,39 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-pub(super) use self::client_logins::ClientLogin;
-use self::client_logins::Login;
-use self::identity::{CLIENT_ID, SessionId, client_id};
+pub(super) use self::capabilities::{CapabilityCache, IdentityRights, ServerCapabilities};
+use self::client_logins::OptionalUser;
+pub(super) use self::client_logins::SharedClientLogin;
+use self::identity::{CLIENT_ID, RedisSessionId, client_id};
+use self::modules::{ENTERPRISE, HELLO, MODULE_LIST, modules, modules_or_unlisted, other_product};
 pub(super) use self::own_login::try_login;
-use self::parts::{ENTERPRISE, HELLO, MODULE_LIST, modules, modules_or_unlisted, other_product};
-pub(super) use self::survey::{Rights, Survey, Surveyed};
-use super::link::{OwnUser, connect, log_in};
-use super::run::{INFO, run_id};
-use super::settings::Settings;
-use crate::clients::redis::{Connection, NoReply};
-use crate::config::{Cover, Credentials, Listener, Upstream, Url};
-use crate::decide::proof::{Case, Finding, NoProof, Session};
-use crate::gate::upstream::{Lookout, PollError, RecordedAddress, Route, Visit};
-use crate::wire::resp::Value;
+use super::own_connection::{OwnRedisUser, connect, log_in};
+use super::run_id::{INFO, run_id};
+use super::settings::RedisSettings;
+use crate::clients::redis::{NoReplyError, RedisClientConnection};
+use crate::config::{ListenerConfig, ProofCoverage, UpstreamConfig, UpstreamCredentials, UpstreamUrl};
+use crate::decide::proof::{NoProofReason, OrphanedSession, ProbeFinding, StoreSession};
+use crate::gate::upstream::{PollError, ProbeTarget, RecordedAddress, SessionProber, UpstreamRoute};
+use crate::wire::resp::RespValue;
 
 /// Ends the sessions of these cases, and gives a finding for each.
 pub(super) async fn prove(
-    listener: &Listener,
-    route: Option<&Arc<Route>>,
-    settings: &Settings,
-    cases: &[Arc<Case>],
-) -> Vec<Finding> {
+    listener: &ListenerConfig,
+    route: Option<&Arc<UpstreamRoute>>,
+    settings: &RedisSettings,
+    orphans: &[Arc<OrphanedSession>],
+) -> Vec<ProbeFinding> {
     let deadline = Instant::now() + CHECK_MAX;
     let upstream = &listener.upstream;
     let (logins, cover) = (logins(listener, settings), settings.cover());
     let present = route.and_then(|route| route.server());
-    let mut findings = vec![UNREADABLE; cases.len()];
-    let mut servers = by_server(upstream, present.as_ref(), cases);
+    let mut findings = vec![UNREADABLE; orphans.len()];
+    let mut servers = by_server(upstream, present.as_ref(), orphans);
     servers.sort_by_key(|(server, _)| *server != present);
     for (server, sessions) in servers {
         let Some(server) = server else {
-            for sought in sessions {
-                findings[sought.place] = unprovable("the Sentinels name no primary");
+            for target in sessions {
+                findings[target.index] = unprovable("the Sentinels name no primary");
             }
             continue;
         };
@@ -59,132 +59,137 @@ pub(super) async fn prove(
             true => deadline.min(Instant::now() + FORMER_CHECK_MAX),
             false => deadline,
         };
-        let server = match upstream.url.names_several() {
+        let server = match upstream.url.has_several_servers() {
             true => upstream.at(&server),
             false => upstream.clone(),
         };
-        let lookout = Lookout {
+        let prober = SessionProber {
             server: &server,
             route,
             deadline,
             silent: "the session's server doesn't answer",
         };
         let addresses: Vec<_> = sessions.iter().map(|session| session.address).collect();
-        let ask = |visit: Visit| {
-            let own = visit.places.iter().map(|at| &sessions[*at]).collect();
+        let query = |visit: ProbeTarget| {
+            let own = visit.indexes.iter().map(|at| &sessions[*at]).collect();
             let is_former = is_former || visit.is_former;
-            findings_at(Visit { is_former, ..visit }, &logins, &cover, own)
+            findings_at(ProbeTarget { is_former, ..visit }, &logins, &cover, own)
         };
-        let found = lookout.look(&addresses, ask).await;
-        for (sought, finding) in sessions.iter().zip(found) {
+        let found = prober.probe(&addresses, query).await;
+        for (target, finding) in sessions.iter().zip(found) {
             // A server that answers too slowly for a whole check may be busy with this session's pipeline.
-            let is_busy = finding.is_unseen() && sought.is_being_checked.load(Relaxed);
-            findings[sought.place] = if is_busy { Finding::Alive } else { finding };
+            let is_busy = finding.is_inconclusive() && target.is_being_checked.load(Relaxed);
+            findings[target.index] = if is_busy { ProbeFinding::Alive } else { finding };
         }
     }
     findings
 }
 
 /// A session to look for.
-struct Sought {
+struct OrphanTarget {
     /// Its place among the cases.
-    place: usize,
-    id: SessionId,
+    index: usize,
+    id: RedisSessionId,
     address: Option<RecordedAddress>,
-    /// See [`Case::is_expected_at`].
+    /// See [`OrphanedSession::is_expected_at`].
     is_expected: bool,
     /// Its server has named the session's run, and the check has not ended.
     is_being_checked: AtomicBool,
 }
 
-async fn findings_at(visit: Visit, logins: &[Login], cover: &Cover, sessions: Vec<&Sought>) -> Vec<Finding> {
+async fn findings_at(
+    visit: ProbeTarget,
+    logins: &[OptionalUser],
+    cover: &ProofCoverage,
+    sessions: Vec<&OrphanTarget>,
+) -> Vec<ProbeFinding> {
     let for_all = |finding| vec![finding; sessions.len()];
-    let ids: Vec<_> = sessions.iter().map(|sought| sought.id.clone()).collect();
-    let if_busy = |sought: &&Sought| match sought.is_expected {
-        true => Finding::Alive,
+    let ids: Vec<_> = sessions.iter().map(|target| target.id.clone()).collect();
+    let if_busy = |target: &&OrphanTarget| match target.is_expected {
+        true => ProbeFinding::Alive,
         false => unprovable("it is busy with a script"),
     };
-    let note_run = |run_id: &str| {
-        for sought in sessions.iter().filter(|sought| sought.id.run_id == run_id) {
-            sought.is_being_checked.store(!visit.is_former, Relaxed);
+    let on_run_id = |run_id: &str| {
+        for target in sessions.iter().filter(|target| target.id.run_id == run_id) {
+            target.is_being_checked.store(!visit.is_former, Relaxed);
         }
     };
-    let checked = check_with_any_login(&visit.server, logins, cover, &ids, note_run).await;
-    for sought in &sessions {
-        sought.is_being_checked.store(false, Relaxed);
+    let checked = check_with_any_login(&visit.server, logins, cover, &ids, on_run_id).await;
+    for target in &sessions {
+        target.is_being_checked.store(false, Relaxed);
     }
     match checked {
         Ok(found) => found,
         // The script may be the old session's, and the server doesn't say.
-        Err(CheckError::Busy) if !visit.is_former => sessions.iter().map(if_busy).collect(),
-        Err(CheckError::Busy) => for_all(unprovable("the former primary is busy with a script")),
-        Err(CheckError::Rights) => for_all(unprovable(NO_RIGHTS)),
-        Err(CheckError::Other(why)) => for_all(unprovable(&why)),
+        Err(KillSessionsError::Busy) if !visit.is_former => sessions.iter().map(if_busy).collect(),
+        Err(KillSessionsError::Busy) => for_all(unprovable("the former primary is busy with a script")),
+        Err(KillSessionsError::Rights) => for_all(unprovable(NO_RIGHTS)),
+        Err(KillSessionsError::Other(why)) => for_all(unprovable(&why)),
     }
 }
 
 /// Tries the rights for proof at the server of this session, on an id that no client has.
 pub(super) async fn try_rights(
-    listener: &Listener,
-    route: Option<&Arc<Route>>,
-    settings: &Settings,
-    mut session: SessionId,
-) -> Option<Finding> {
+    listener: &ListenerConfig,
+    route: Option<&Arc<UpstreamRoute>>,
+    settings: &RedisSettings,
+    mut session: RedisSessionId,
+) -> Option<ProbeFinding> {
     session.id = i64::MAX;
-    let case = Case::unregistered(Session {
+    let orphan = OrphanedSession::unregistered(StoreSession {
         upstream: listener.upstream.to_string().into(),
         identity: Some(session.text().into()),
     });
-    prove(listener, route, settings, &[case]).await.pop()
+    prove(listener, route, settings, &[orphan]).await.pop()
 }
 
 /// Whether the case is a session of Redis that was not recorded under this upstream's URL.
-pub(super) fn is_of_other_url(upstream: &Upstream, case: &Case) -> bool {
-    *case.session.upstream != upstream.to_string() && session_of(case).is_some()
+pub(super) fn is_of_other_url(upstream: &UpstreamConfig, orphan: &OrphanedSession) -> bool {
+    *orphan.session.upstream != upstream.to_string() && session_of(orphan).is_some()
 }
 
-fn session_of(case: &Case) -> Option<SessionId> {
-    SessionId::parse(case.session.identity.as_deref()?)
+fn session_of(orphan: &OrphanedSession) -> Option<RedisSessionId> {
+    RedisSessionId::parse(orphan.session.identity.as_deref()?)
 }
 
 /// The sessions to look for at each server. A server in a record gets the password only if the same Sentinels have named it.
 fn by_server(
-    upstream: &Upstream,
-    primary: Option<&Url>,
-    cases: &[Arc<Case>],
-) -> Vec<(Option<Url>, Vec<Sought>)> {
+    upstream: &UpstreamConfig,
+    primary: Option<&UpstreamUrl>,
+    orphans: &[Arc<OrphanedSession>],
+) -> Vec<(Option<UpstreamUrl>, Vec<OrphanTarget>)> {
     let url = upstream.to_string();
-    let mut servers: Vec<(Option<Url>, Vec<_>)> = Vec::new();
-    for (place, case) in cases.iter().enumerate() {
-        let Some(id) = session_of(case) else { continue };
-        let is_of_this_name = *case.session.upstream == url;
-        let server = match (upstream.url.names_several(), is_of_this_name) {
+    let mut servers: Vec<(Option<UpstreamUrl>, Vec<_>)> = Vec::new();
+    for (index, orphan) in orphans.iter().enumerate() {
+        let Some(id) = session_of(orphan) else { continue };
+        let is_of_this_name = *orphan.session.upstream == url;
+        let server = match (upstream.url.has_several_servers(), is_of_this_name) {
             (false, _) => Some(upstream.url.clone()),
             (true, true) => id.server(),
             (true, false) => primary.cloned(),
         };
-        let sought = Sought {
-            place,
+        let target = OrphanTarget {
+            index,
             address: id.address().map(|address| RecordedAddress {
                 address,
                 is_of_this_name,
             }),
-            is_expected: case.is_expected_at(&url),
+            is_expected: orphan.is_expected_at(&url),
             is_being_checked: AtomicBool::new(false),
             id,
         };
         match servers.iter_mut().find(|(known, _)| *known == server) {
-            Some((_, sessions)) => sessions.push(sought),
-            None => servers.push((server, vec![sought])),
+            Some((_, sessions)) => sessions.push(target),
+            None => servers.push((server, vec![target])),
         }
     }
     servers
 }
 
 /// The gate's own users, and then those of waiting clients.
-fn logins(listener: &Listener, settings: &Settings) -> Vec<Login> {
-    let mut logins = vec![OwnUser::of(listener, settings).current()];
-    let shared = settings.credentials().map(Credentials::current);
+fn logins(listener: &ListenerConfig, settings: &RedisSettings) -> Vec<OptionalUser> {
+    let mut logins = vec![OwnRedisUser::of(listener, settings).current()];
+    let shared = settings.credentials().map(UpstreamCredentials::current);
     for login in shared
         .map(Some)
         .into_iter()
@@ -198,109 +203,110 @@ fn logins(listener: &Listener, settings: &Settings) -> Vec<Login> {
 }
 
 /// Why a server has said nothing about the sessions.
-enum CheckError {
+enum KillSessionsError {
     Rights,
     Busy,
     Other(String),
 }
 
-impl From<PollError> for CheckError {
-    fn from(error: PollError) -> CheckError {
+impl From<PollError> for KillSessionsError {
+    fn from(error: PollError) -> KillSessionsError {
         match error {
             PollError::Down => {
-                CheckError::Other("nothing listens at the address of the session's server".into())
+                KillSessionsError::Other("nothing listens at the address of the session's server".into())
             }
-            PollError::Refuses(_) => CheckError::Rights,
-            PollError::Silent(why) | PollError::UserLimit(why) => {
-                CheckError::Other(format!("the session's server can't be asked: {why}"))
+            PollError::Refused(_) => KillSessionsError::Rights,
+            PollError::NoResponse(why) | PollError::UserLimit(why) => {
+                KillSessionsError::Other(format!("the session's server can't be asked: {why}"))
             }
         }
     }
 }
 
-impl From<NoReply> for CheckError {
-    fn from(error: NoReply) -> CheckError {
+impl From<NoReplyError> for KillSessionsError {
+    fn from(error: NoReplyError) -> KillSessionsError {
         PollError::from(error).into()
     }
 }
 
-impl CheckError {
+impl KillSessionsError {
     /// For an answer that is not the expected one.
-    fn of(question: &str, answer: &Value) -> CheckError {
-        if answer.has_code("BUSY") {
-            return CheckError::Busy;
+    fn of(query: &str, reply: &RespValue) -> KillSessionsError {
+        if reply.has_code("BUSY") {
+            return KillSessionsError::Busy;
         }
-        if answer.has_code("NOPERM") || answer.has_code("NOAUTH") {
-            return CheckError::Rights;
+        if reply.has_code("NOPERM") || reply.has_code("NOAUTH") {
+            return KillSessionsError::Rights;
         }
-        CheckError::Other(match answer {
-            Value::Error(text) => {
+        KillSessionsError::Other(match reply {
+            RespValue::Error(text) => {
                 // The rest may repeat the session's id.
                 let text = text
                     .split(|byte| matches!(byte, b',' | b'.'))
                     .next()
                     .unwrap_or_default();
                 format!(
-                    "it refuses {question}: {}",
+                    "it refuses {query}: {}",
                     text[..text.len().min(100)].escape_ascii()
                 )
             }
             _ => {
-                format!("it doesn't answer {question} like Redis; behind a proxy, set upstream.proof: false")
+                format!("it doesn't answer {query} like Redis; behind a proxy, set upstream.proof: false")
             }
         })
     }
 }
 
 async fn check_with_any_login(
-    server: &Upstream,
-    logins: &[Login],
-    cover: &Cover,
-    sessions: &[SessionId],
-    note_run: impl Fn(&str),
-) -> Result<Vec<Finding>, CheckError> {
+    server: &UpstreamConfig,
+    logins: &[OptionalUser],
+    cover: &ProofCoverage,
+    sessions: &[RedisSessionId],
+    on_run_id: impl Fn(&str),
+) -> Result<Vec<ProbeFinding>, KillSessionsError> {
     for login in logins {
-        match check(server, login, cover, sessions, &note_run).await {
-            Err(CheckError::Rights) => {}
+        match check(server, login, cover, sessions, &on_run_id).await {
+            Err(KillSessionsError::Rights) => {}
             checked => return checked,
         }
     }
-    Err(CheckError::Rights)
+    Err(KillSessionsError::Rights)
 }
 
 /// All questions go over one connection, so the run that has named itself is the one that ends the sessions.
 async fn check(
-    server: &Upstream,
-    login: &Login,
-    cover: &Cover,
-    sessions: &[SessionId],
-    note_run: impl Fn(&str),
-) -> Result<Vec<Finding>, CheckError> {
-    let mut link = connect(server).await?;
+    server: &UpstreamConfig,
+    login: &OptionalUser,
+    cover: &ProofCoverage,
+    sessions: &[RedisSessionId],
+    on_run_id: impl Fn(&str),
+) -> Result<Vec<ProbeFinding>, KillSessionsError> {
+    let mut conn = connect(server).await?;
     if let Some(user) = login {
-        log_in(&mut link, user, "upstream.username").await?;
+        log_in(&mut conn, user, "upstream.username").await?;
     }
-    let info = link.ask(INFO).await?;
-    let run_id = run_id(&info).ok_or_else(|| CheckError::of("INFO", &info))?;
-    note_run(&run_id);
+    let info = conn.request(INFO).await?;
+    let run_id = run_id(&info).ok_or_else(|| KillSessionsError::of("INFO", &info))?;
+    on_run_id(&run_id);
     let mut parts = Vec::from_iter(other_product(&info));
     // Each of its proxies counts its own clients, so a kill could hit another one.
     if let Some(why) = cover.gap(&parts).filter(|_| parts == [ENTERPRISE]) {
-        let finding = |session: &SessionId| match session.run_id == run_id {
-            true => Finding::Unprovable(NoProof::Uncovered(Arc::clone(&why))),
+        let finding = |session: &RedisSessionId| match session.run_id == run_id {
+            true => ProbeFinding::Unprovable(NoProofReason::Uncovered(Arc::clone(&why))),
             false => OTHER_RUN,
         };
         return Ok(sessions.iter().map(finding).collect());
     }
-    let own_id = client_id(&link.ask(CLIENT_ID).await?);
-    let obstacle = |session: &SessionId| match (session.run_id == run_id, Some(session.id) == own_id) {
-        (false, _) => Some(OTHER_RUN),
-        (true, true) => Some(unprovable(SHARED)),
-        (true, false) => None,
-    };
+    let own_id = client_id(&conn.request(CLIENT_ID).await?);
+    let early_finding =
+        |session: &RedisSessionId| match (session.run_id == run_id, Some(session.id) == own_id) {
+            (false, _) => Some(OTHER_RUN),
+            (true, true) => Some(unprovable(SHARED)),
+            (true, false) => None,
+        };
     let mut findings = Vec::with_capacity(sessions.len());
     for sessions in sessions.chunks(KILLS_MAX) {
-        let own = sessions.iter().filter(|session| obstacle(session).is_none());
+        let own = sessions.iter().filter(|session| early_finding(session).is_none());
         let ids: Vec<String> = own.map(|session| session.id.to_string()).collect();
         let kills = ids
             .iter()
@@ -308,40 +314,42 @@ async fn check(
         let kills: Vec<[&[u8]; 4]> = kills.collect();
         // A server may close a client later than it answers. So only a second kill that finds nobody is proof.
         let twice: Vec<&[&[u8]]> = kills.iter().flat_map(|kill| [&kill[..]; 2]).collect();
-        link.send(&twice).await?;
+        conn.send(&twice).await?;
         for session in sessions {
-            findings.push(match obstacle(session) {
+            findings.push(match early_finding(session) {
                 Some(finding) => (finding, false),
-                None => read_kills(&mut link).await?,
+                None => read_kills(&mut conn).await?,
             });
         }
     }
     // After the kills, because until then a session could call a module that was loaded a moment ago.
-    parts.extend(match modules(&link.ask(HELLO).await?) {
+    parts.extend(match modules(&conn.request(HELLO).await?) {
         Some(names) => names,
-        None => modules_or_unlisted(&link.ask(MODULE_LIST).await?),
+        None => modules_or_unlisted(&conn.request(MODULE_LIST).await?),
     });
     let gap = cover.gap(&parts);
     let weighed = findings.into_iter().map(|found| match (found, &gap) {
         // Its last command may have begun just now, so the time has to count from here.
-        ((Finding::Gone, true), Some(_)) => Finding::Alive,
-        ((Finding::Gone, false), Some(why)) => Finding::Unprovable(NoProof::Uncovered(Arc::clone(why))),
+        ((ProbeFinding::Gone, true), Some(_)) => ProbeFinding::Alive,
+        ((ProbeFinding::Gone, false), Some(why)) => {
+            ProbeFinding::Unprovable(NoProofReason::Uncovered(Arc::clone(why)))
+        }
         ((finding, _), _) => finding,
     });
     Ok(weighed.collect())
 }
 
 /// Also says whether the first kill has found the session.
-async fn read_kills(link: &mut Connection) -> Result<(Finding, bool), CheckError> {
-    match (link.reply().await?, link.reply().await?) {
-        (first, Value::Integer(0)) => Ok((Finding::Gone, first.integer() != Some(0))),
-        (_, Value::Integer(1)) => Ok((Finding::Alive, true)),
-        (_, answer) => Err(CheckError::of("CLIENT KILL", &answer)),
+async fn read_kills(conn: &mut RedisClientConnection) -> Result<(ProbeFinding, bool), KillSessionsError> {
+    match (conn.read_reply().await?, conn.read_reply().await?) {
+        (first, RespValue::Integer(0)) => Ok((ProbeFinding::Gone, first.integer() != Some(0))),
+        (_, RespValue::Integer(1)) => Ok((ProbeFinding::Alive, true)),
+        (_, reply) => Err(KillSessionsError::of("CLIENT KILL", &reply)),
     }
 }
 
-fn unprovable(why: &str) -> Finding {
-    Finding::Unprovable(why.into())
+fn unprovable(why: &str) -> ProbeFinding {
+    ProbeFinding::Unprovable(why.into())
 }
 
 /// Longer than the 5 s for which a server with a running script is silent by default, and below `PROOF_MAX`.
@@ -355,10 +363,11 @@ const KILLS_MAX: usize = 256;
 
 const NO_RIGHTS: &str = "the gate may not end old sessions; give upstream a username and a password_file of a user with \
                          +info +client|kill";
-const OTHER_RUN: Finding = Finding::Unprovable(NoProof::Elsewhere(
+const OTHER_RUN: ProbeFinding = ProbeFinding::Unprovable(NoProofReason::Elsewhere(
     "the server has restarted since, or another one answers at its address",
 ));
-const UNREADABLE: Finding =
-    Finding::Unprovable(NoProof::Elsewhere("this version can't read the session's record"));
+const UNREADABLE: ProbeFinding = ProbeFinding::Unprovable(NoProofReason::Elsewhere(
+    "this version can't read the session's record",
+));
 pub(super) const SHARED: &str =
     "a proxy shares its connection to the server between clients; set upstream.proof: false";

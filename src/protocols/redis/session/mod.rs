@@ -8,4 +8,4 @@ mod shell;
 #[cfg(test)]
 mod tests;
 
-pub(super) use self::shell::{Connection, Env, Shell};
+pub(super) use self::shell::{RedisSessionParts, RedisShell, SessionEnv};

@@ -1,58 +1,58 @@
 //! The keys of commands, by the entries of real servers. Each line of the files beside this one is what
 //! `redis-cli -2 --json COMMAND INFO NAME` prints between its outer brackets.
 
-use crate::decide::rules::redis::{Access, Command, Table, Touched};
-use crate::wire::resp::Value;
+use crate::decide::rules::redis::{CommandSpec, CommandTable, KeyAccess, KeyLookup};
+use crate::wire::resp::RespValue;
 
 /// Some commands of Redis 7.
-pub fn redis_7() -> Table {
+pub fn redis_7() -> CommandTable {
     recorded(include_str!("redis-7.0.15.jsonl"))
 }
 
-fn recorded(lines: &str) -> Table {
+fn recorded(lines: &str) -> CommandTable {
     let entries = lines
         .lines()
         .map(|line| value(&serde_json::from_str(line).unwrap()));
-    super::read(&Value::List(entries.collect())).unwrap()
+    super::read(&RespValue::List(entries.collect())).unwrap()
 }
 
-fn value(json: &serde_json::Value) -> Value {
+fn value(json: &serde_json::Value) -> RespValue {
     match json {
-        serde_json::Value::Array(elements) => Value::List(elements.iter().map(value).collect()),
-        serde_json::Value::String(text) => Value::Text(text.clone().into()),
-        number => Value::Integer(number.as_i64().unwrap()),
+        serde_json::Value::Array(elements) => RespValue::List(elements.iter().map(value).collect()),
+        serde_json::Value::String(text) => RespValue::Text(text.clone().into()),
+        number => RespValue::Integer(number.as_i64().unwrap()),
     }
 }
 
 /// The keys of a call, with a `!` after each written one. `?` if they are unknown.
-fn keys(command: &Command, call: &str) -> String {
+fn keys(command: &CommandSpec, call: &str) -> String {
     let words: Vec<&[u8]> = call.split(' ').map(str::as_bytes).collect();
-    let show = |(at, access): &(usize, Access)| {
-        words[*at].escape_ascii().to_string() + if *access == Access::Write { "!" } else { "" }
+    let show = |(at, access): &(usize, KeyAccess)| {
+        words[*at].escape_ascii().to_string() + if *access == KeyAccess::Write { "!" } else { "" }
     };
     match command.touched(&words, words.len()) {
-        Touched::Keys(keys) => keys.iter().map(show).collect::<Vec<_>>().join(" "),
-        Touched::Unclear => "?".into(),
-        Touched::Later => panic!("all words are there"),
+        KeyLookup::Keys(keys) => keys.iter().map(show).collect::<Vec<_>>().join(" "),
+        KeyLookup::Unclear => "?".into(),
+        KeyLookup::Later => panic!("all words are there"),
     }
 }
 
-fn entry<'t>(table: &'t Table, call: &str) -> &'t Command {
+fn entry<'t>(table: &'t CommandTable, call: &str) -> &'t CommandSpec {
     table
         .find(call.split(' ').next().unwrap().as_bytes(), None)
         .unwrap()
 }
 
 /// The entry of a command under another name, as a module could describe a command of its own.
-fn like(name: &str) -> Command {
-    Command {
+fn like(name: &str) -> CommandSpec {
+    CommandSpec {
         name: "other".into(),
         ..entry(&redis_7(), name).clone()
     }
 }
 
 #[track_caller]
-fn assert_keys(table: &Table, cases: &[(&str, &str)]) {
+fn assert_keys(table: &CommandTable, cases: &[(&str, &str)]) {
     for (call, wanted) in cases {
         assert_eq!(keys(entry(table, call), call), *wanted, "{call}");
     }
@@ -173,7 +173,7 @@ fn earlier_servers_do_not_say_which_keys_are_only_read() {
             ("WATCH a", "a"),
         ],
     );
-    let of_a_module = Command {
+    let of_a_module = CommandSpec {
         name: "other".into(),
         ..entry(&table, "watch").clone()
     };
@@ -185,10 +185,10 @@ fn keys_after_a_large_value_are_waited_for() {
     let table = redis_7();
     let words: [&[u8]; 2] = [b"X", b"a"];
     let touched = |name, count| entry(&table, name).touched(&words, count);
-    assert!(matches!(touched("set", 3), Touched::Keys(keys) if keys.len() == 1));
-    assert!(matches!(touched("mset", 3), Touched::Keys(keys) if keys.len() == 1));
-    assert_eq!(touched("mset", 5), Touched::Later);
-    assert_eq!(touched("sort", 4), Touched::Later);
+    assert!(matches!(touched("set", 3), KeyLookup::Keys(keys) if keys.len() == 1));
+    assert!(matches!(touched("mset", 3), KeyLookup::Keys(keys) if keys.len() == 1));
+    assert_eq!(touched("mset", 5), KeyLookup::Later);
+    assert_eq!(touched("sort", 4), KeyLookup::Later);
     let words: [&[u8]; 8] = [b"X", b"a", b"1", b"2", b"3", b"km", b"STORE", b"b"];
-    assert_eq!(like("georadius").touched(&words, 11), Touched::Later);
+    assert_eq!(like("georadius").touched(&words, 11), KeyLookup::Later);
 }

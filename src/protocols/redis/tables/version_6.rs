@@ -1,10 +1,10 @@
 //! Redis 6 has subcommands, but its table doesn't list them. Without them, a rule for `CONFIG SET` would match nothing.
 
-use crate::decide::rules::redis::Command;
-use crate::wire::resp::Value;
+use crate::decide::rules::redis::CommandSpec;
+use crate::wire::resp::RespValue;
 
 /// Only Redis 6 has `STRALGO`. Other products without such lists have subcommands of their own.
-pub(super) fn has_sent(table: &Value) -> bool {
+pub(super) fn has_sent(table: &RespValue) -> bool {
     let mut names = table
         .list()
         .iter()
@@ -13,7 +13,7 @@ pub(super) fn has_sent(table: &Value) -> bool {
 }
 
 /// Each subcommand gets the flags and the keys of the whole command.
-pub(super) fn add_subcommands(command: &mut Command) {
+pub(super) fn add_subcommands(command: &mut CommandSpec) {
     let Some((_, names)) = SUBCOMMANDS.iter().find(|(name, _)| **name == *command.name) else {
         return;
     };

@@ -2,40 +2,40 @@
 
 use std::pin::pin;
 
-use super::Holder;
+use super::SqlHolder;
 use super::record::FirstRecord;
 use crate::base::Reason;
 use crate::decide::rules::verdict::Verdict;
-use crate::gate::admission::open::enter_open;
-use crate::gate::admission::{self, Entrance};
+use crate::gate::admission::fast_path::enter_fast_path;
+use crate::gate::admission::{self, AdmissionContext};
 use crate::marks::keeper::{Flight, SessionWatch};
-use crate::net::{Alarm, Stream};
-use crate::observe::events::Actor;
-use crate::protocols::sql::Dialect;
-use crate::protocols::sql::link::End;
+use crate::net::{DeadlineTimer, NetStream};
+use crate::observe::events::RaiseSource;
+use crate::protocols::sql::DatabaseDialect;
+use crate::protocols::sql::connections::SqlSessionEnd;
 
-impl<'k, D: Dialect> Holder<'k, D> {
+impl<'k, D: DatabaseDialect> SqlHolder<'k, D> {
     /// Compares the session's tokens, and waits for older writes where that is needed.
     ///
     /// # Errors
     /// The session may not run a statement.
-    pub async fn admit(&mut self, client: &Stream) -> Result<Flight<'k>, End> {
+    pub async fn admit(&mut self, client: &NetStream) -> Result<Flight<'k>, SqlSessionEnd> {
         self.admit_as(client, true).await
     }
 
-    /// Like [`Holder::admit`]. `is_at_rest` says that the session has no open transaction or statement.
+    /// Like [`SqlHolder::admit`]. `is_at_rest` says that the session has no open transaction or statement.
     pub(in crate::protocols::sql) async fn admit_as(
         &mut self,
-        client: &Stream,
+        client: &NetStream,
         is_at_rest: bool,
-    ) -> Result<Flight<'k>, End> {
+    ) -> Result<Flight<'k>, SqlSessionEnd> {
         self.take_new_rules();
         self.check_is_current()?;
         self.require_read_only();
         if self.is_counted() {
             self.observe();
         }
-        let flight = match enter_open(self.keeper, &self.claims, true, self.decisions()) {
+        let flight = match enter_fast_path(self.keeper, &self.claims, true, self.decisions()) {
             Some(flight) => flight,
             None if self.claims.verdict() == Verdict::Observe => Flight::unfenced(),
             None => Box::pin(self.enter(client)).await?,
@@ -54,16 +54,16 @@ impl<'k, D: Dialect> Holder<'k, D> {
         Ok(flight.settles_after(self.gate().listener.upstream.settle_after))
     }
 
-    async fn enter(&mut self, client: &Stream) -> Result<Flight<'k>, End> {
+    async fn enter(&mut self, client: &NetStream) -> Result<Flight<'k>, SqlSessionEnd> {
         let (gate, session) = (&self.serving.gate, self.first_session());
-        let entrance = Entrance {
+        let entrance = AdmissionContext {
             decisions: gate.decisions(self.claims.rule()),
             wait_limit: &gate.wait_limit,
             write: true,
-            by: Actor::Client(self.origin.client()),
+            by: RaiseSource::Client(self.origin.client()),
             stated: &self.stated,
         };
-        let (silence, mut alarm) = (self.etcd_silence(), Alarm::default());
+        let (silence, mut alarm) = (self.etcd_silence(), DeadlineTimer::default());
         let entered = {
             let mut entering = pin!(admission::enter(
                 self.keeper,
@@ -108,12 +108,12 @@ impl<'k, D: Dialect> Holder<'k, D> {
         if matches!(claims.verdict(), Verdict::Refuse(_)) {
             return;
         }
-        self.gate().traffic.note_resources(claims);
+        self.gate().traffic.record_resources(claims);
         let mut observers = claims.observers();
         match observers
             .find_map(|observer| admission::observe(self.keeper, claims, observer, self.decisions()))
         {
-            Some(refusal) => self.tell(&refusal, true),
+            Some(refusal) => self.report_refusal(&refusal, true),
             None => self.count_forwarded(),
         }
     }

@@ -7,48 +7,48 @@ use std::future::pending;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use super::Holder;
+use super::SqlHolder;
 use crate::base::Reason;
 use crate::decide::rules::verdict::Verdict;
 use crate::gate::admission::Refusal;
 use crate::marks::keeper::Keeper;
-use crate::protocols::sql::Dialect;
-use crate::protocols::sql::link::End;
+use crate::protocols::sql::DatabaseDialect;
+use crate::protocols::sql::connections::SqlSessionEnd;
 
 /// A session's keeper, and the later ones. The session borrows from them, so they stay until its end.
 #[derive(Debug)]
-pub(in crate::protocols::sql) struct Keepers {
+pub(in crate::protocols::sql) struct KeeperChain {
     pub(super) first: Arc<Keeper>,
-    later: OnceLock<Box<Keepers>>,
+    later: OnceLock<Box<KeeperChain>>,
     earlier: usize,
 }
 
-impl Keepers {
-    pub fn new(first: Arc<Keeper>) -> Keepers {
-        Keepers {
+impl KeeperChain {
+    pub fn new(first: Arc<Keeper>) -> KeeperChain {
+        KeeperChain {
             first,
             later: OnceLock::new(),
             earlier: 0,
         }
     }
 
-    fn followed_by(&self, next: Arc<Keeper>) -> &Keepers {
+    fn followed_by(&self, next: Arc<Keeper>) -> &KeeperChain {
         self.later.get_or_init(|| {
-            Box::new(Keepers {
+            Box::new(KeeperChain {
                 earlier: self.earlier + 1,
-                ..Keepers::new(next)
+                ..KeeperChain::new(next)
             })
         })
     }
 }
 
-impl<D: Dialect> Holder<'_, D> {
+impl<D: DatabaseDialect> SqlHolder<'_, D> {
     /// Whether the session goes on without the lease. Ask it only between two transactions.
     pub(in crate::protocols::sql) fn outlives_lease(&self) -> bool {
         let gate = self.gate();
         gate.listener.behaviour.serves_unfenced_without_etcd
             && self.claims.verdict() == Verdict::Pass
-            && gate.current_keeper.etcd().belongs_to_crew()
+            && gate.current_keeper.etcd().belongs_to_group()
     }
 
     pub(in crate::protocols::sql) fn has_lease(&self) -> bool {
@@ -59,16 +59,16 @@ impl<D: Dialect> Holder<'_, D> {
     ///
     /// # Errors
     /// The other gates keep this one from serving.
-    pub(in crate::protocols::sql) fn follow_tenure(&mut self) -> Result<(), End> {
+    pub(in crate::protocols::sql) fn follow_term(&mut self) -> Result<(), SqlSessionEnd> {
         if self.has_lease() {
             return Ok(());
         }
         let current_keeper = &self.gate().current_keeper;
-        if self.is_enforced() && !current_keeper.etcd().belongs_to_crew() {
+        if self.is_enforced() && !current_keeper.etcd().belongs_to_group() {
             return Err(self.not_owner());
         }
         let latest = current_keeper.get();
-        if latest.is_owner() && self.keepers.earlier < TENURES_MAX {
+        if latest.is_owner() && self.keepers.earlier < TERMS_MAX {
             self.keepers = self.keepers.followed_by(latest);
             self.keeper = &self.keepers.first;
             // Each keeper counts its own cases.
@@ -85,7 +85,7 @@ impl<D: Dialect> Holder<'_, D> {
                 return pending().await;
             };
             while !serving.gate.current_keeper.etcd().is_silent() {
-                tokio::time::sleep(LOOK_AGAIN).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             Refusal::new(
                 Reason::StoreUnavailable,
@@ -96,7 +96,7 @@ impl<D: Dialect> Holder<'_, D> {
 
     /// Whether a stop is about to end the session.
     pub(in crate::protocols::sql) fn is_stopping(&self) -> bool {
-        self.gate().phase.is_closed() || self.tracked.must_close_at_rest()
+        self.gate().phase.is_closed() || self.tracked.must_close_when_idle()
     }
 
     /// Whether the client only loses its connection when the session ends for this reason, and gets no error.
@@ -127,5 +127,5 @@ impl<D: Dialect> Holder<'_, D> {
 }
 
 /// This bounds the memory of old keepers. After so many changes, the session's next fenced transaction ends it.
-const TENURES_MAX: usize = 16;
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const TERMS_MAX: usize = 16;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);

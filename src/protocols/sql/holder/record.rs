@@ -5,20 +5,20 @@ use std::time::{Duration, Instant};
 
 use tokio::time::timeout;
 
-use super::Holder;
+use super::SqlHolder;
 use crate::base::Reason;
-use crate::config::Listener;
-use crate::decide::proof::Session;
+use crate::config::ListenerConfig;
+use crate::decide::proof::StoreSession;
 use crate::gate::OUTDATED;
-use crate::marks::keeper::{Flight, Lost, Recorded, Recording};
-use crate::protocols::sql::Dialect;
-use crate::protocols::sql::link::End;
+use crate::marks::keeper::{Flight, LostResponse, PendingSessionRecord, RecordedSession};
+use crate::protocols::sql::DatabaseDialect;
+use crate::protocols::sql::connections::SqlSessionEnd;
 
 /// A session's record, if it has one, and the listener for which it was made. Drop it after the connection is
-/// closed. Unless [`Record::ended`] was called, the session is a case from then on.
+/// closed. Unless [`SqlSessionRecord::ended`] was called, the session is a case from then on.
 #[derive(Debug, Default)]
-pub(in crate::protocols::sql) struct Record {
-    made: Option<Box<(Recorded, Arc<Listener>)>>,
+pub(in crate::protocols::sql) struct SqlSessionRecord {
+    made: Option<Box<(RecordedSession, Arc<ListenerConfig>)>>,
     /// Until then, an interrupted statement may still take effect. The run after a crash needs the record to know that.
     kept_until: Option<Instant>,
 }
@@ -28,12 +28,12 @@ pub(in crate::protocols::sql) struct Record {
 pub(super) enum FirstRecord {
     #[default]
     NotBegun,
-    Begun(Box<Recording>),
-    /// A [`Record`] has it, or has tried to.
+    Begun(Box<PendingSessionRecord>),
+    /// A [`SqlSessionRecord`] has it, or has tried to.
     Taken,
 }
 
-impl Record {
+impl SqlSessionRecord {
     /// The server has answered all statements of the session.
     pub fn ended(self) {
         let is_settled = self.kept_until.is_none_or(|until| until <= Instant::now());
@@ -43,16 +43,16 @@ impl Record {
     }
 }
 
-impl<D: Dialect> Holder<'_, D> {
+impl<D: DatabaseDialect> SqlHolder<'_, D> {
     /// Makes sure that the session may carry this flight.
     #[inline]
     pub(in crate::protocols::sql) async fn record(
         &mut self,
         flight: &Flight<'_>,
-        record: &mut Record,
-    ) -> Result<(), End> {
+        record: &mut SqlSessionRecord,
+    ) -> Result<(), SqlSessionEnd> {
         let gate = self.gate();
-        let is_valid = |(recorded, listener): &(Recorded, Arc<Listener>)| {
+        let is_valid = |(recorded, listener): &(RecordedSession, Arc<ListenerConfig>)| {
             recorded.is_for(self.keeper) && Arc::ptr_eq(listener, &gate.listener)
         };
         let is_needed = flight.is_fenced_write() && D::records_sessions(&gate.settings.options);
@@ -63,24 +63,24 @@ impl<D: Dialect> Holder<'_, D> {
     }
 
     /// What the first record would say, unless it has begun or isn't needed.
-    pub(super) fn first_session(&self) -> Option<Session> {
+    pub(super) fn first_session(&self) -> Option<StoreSession> {
         let gate = self.gate();
         let is_due = matches!(self.first_record, FirstRecord::NotBegun) && self.proof_state.own.is_some();
         (is_due && D::records_sessions(&gate.settings.options)).then(|| self.session())
     }
 
     /// What a record would say now.
-    pub(in crate::protocols::sql) fn session(&self) -> Session {
-        Session {
+    pub(in crate::protocols::sql) fn session(&self) -> StoreSession {
+        StoreSession {
             upstream: Arc::clone(&self.serving.core.upstream),
             identity: self.identity().map(Arc::from),
         }
     }
 
-    async fn record_anew(&mut self, record: &mut Record) -> Result<(), End> {
+    async fn record_anew(&mut self, record: &mut SqlSessionRecord) -> Result<(), SqlSessionEnd> {
         // Only a login asks who the session is, and this one had no rule or no proof then.
         if self.has_followed_reload && self.proof_state.own.is_none() {
-            return Err(End::new(Reason::Draining, OUTDATED));
+            return Err(SqlSessionEnd::new(Reason::Draining, OUTDATED));
         }
         let listener = Arc::clone(&self.gate().listener);
         // A reload can give the same server another URL. After a crash, its resources wait for that one's sessions.
@@ -106,7 +106,7 @@ impl<D: Dialect> Holder<'_, D> {
         };
         let Ok(Ok(recorded)) = recorded else {
             let detail = "the session could not be recorded, so nothing was sent; try again";
-            return Err(End::new(Reason::StoreUnavailable, detail));
+            return Err(SqlSessionEnd::new(Reason::StoreUnavailable, detail));
         };
         if let Some(earlier) = record.made.replace(Box::new((recorded, listener))) {
             earlier.0.ended();
@@ -115,7 +115,12 @@ impl<D: Dialect> Holder<'_, D> {
     }
 
     /// The flight ends without an answer, so it is in doubt from now on. Its connection has to be reset before.
-    pub(in crate::protocols::sql) fn lose(&self, flight: Flight<'_>, mut record: Record, reason: Reason) {
+    pub(in crate::protocols::sql) fn lose(
+        &self,
+        flight: Flight<'_>,
+        mut record: SqlSessionRecord,
+        reason: Reason,
+    ) {
         self.leave_doubt(
             flight,
             record.made.as_mut().map(|made| &mut made.0),
@@ -127,19 +132,19 @@ impl<D: Dialect> Holder<'_, D> {
     pub(in crate::protocols::sql) fn leave_running(
         &self,
         flight: Flight<'_>,
-        record: &mut Record,
+        record: &mut SqlSessionRecord,
         why: &Arc<str>,
     ) {
         let (listener, settle_after) = (&self.gate().listener, self.gate().settle_after());
         let resources = self.claims.enforced().map(|claim| claim.resource);
         self.keeper
-            .tell_interrupted(&listener.name, resources, settle_after, why);
+            .report_interrupted(&listener.name, resources, settle_after, why);
         self.leave_doubt(flight, None, "interrupted");
         record.kept_until = record.kept_until.max(Some(Instant::now() + settle_after));
     }
 
-    fn leave_doubt(&self, flight: Flight<'_>, session: Option<&mut Recorded>, reason: &'static str) {
-        let lost = Lost {
+    fn leave_doubt(&self, flight: Flight<'_>, session: Option<&mut RecordedSession>, reason: &'static str) {
+        let lost = LostResponse {
             reason,
             listener: &self.gate().listener.name,
             rule: self.rule().map(|rule| &*rule.name),
@@ -148,7 +153,7 @@ impl<D: Dialect> Holder<'_, D> {
         let flight = flight.settles_after(self.gate().settle_after());
         let has_proof = self
             .gate()
-            .is_still(|settings| D::records_sessions(&settings.options));
+            .holds_across_reloads(|settings| D::records_sessions(&settings.options));
         match session.filter(|_| has_proof) {
             Some(session) => flight.lose_in(session, &lost),
             None => flight.lose_known(&lost),

@@ -2,30 +2,30 @@
 
 use std::sync::Arc;
 
-use super::{Holder, fences};
-use crate::decide::rules::Rules;
-use crate::decide::rules::verdict::{Claims, Verdict};
+use super::{SqlHolder, fences};
+use crate::decide::rules::RuleList;
+use crate::decide::rules::verdict::{RequestClaims, Verdict};
 use crate::gate::{GateOnCore, OpenSession, Protocol};
 use crate::marks::keeper::Flight;
-use crate::protocols::sql::{Database, Dialect, Settings};
+use crate::protocols::sql::{DatabaseDialect, SqlProtocol, SqlSettings};
 
 /// A session's entry in the list of an earlier gate. A reload waits until the entry is dropped.
 #[derive(Debug)]
-pub(super) struct Earlier<D: Dialect> {
-    open: OpenSession<Settings<D::Options>>,
+pub(super) struct EarlierGateEntry<D: DatabaseDialect> {
+    open: OpenSession<SqlSettings<D::Options>>,
     /// A reload finds only the gates that are still in use.
-    _serving: Arc<GateOnCore<Database<D>>>,
+    _serving: Arc<GateOnCore<SqlProtocol<D>>>,
 }
 
-impl<D: Dialect> Holder<'_, D> {
+impl<D: DatabaseDialect> SqlHolder<'_, D> {
     /// The listener's gate of this moment.
-    pub(in crate::protocols::sql) fn latest_gate(&self) -> Arc<GateOnCore<Database<D>>> {
+    pub(in crate::protocols::sql) fn latest_gate(&self) -> Arc<GateOnCore<SqlProtocol<D>>> {
         self.current_gate.get()
     }
 
-    /// Whether a reload has brought rules for this session's server. [`Holder::admit`] takes them.
+    /// Whether a reload has brought rules for this session's server. [`SqlHolder::admit`] takes them.
     pub(in crate::protocols::sql) fn has_new_rules(&self) -> bool {
-        self.serving.is_replaced() && Database::follows(self.gate(), &self.latest_gate().gate)
+        self.serving.is_replaced() && SqlProtocol::follows(self.gate(), &self.latest_gate().gate)
     }
 
     /// Whether these rules could stop a write that the session's present rules let through.
@@ -45,7 +45,7 @@ impl<D: Dialect> Holder<'_, D> {
 
     /// Whether the new rules take the session, and keep its present tokens. It may get more fences.
     pub(in crate::protocols::sql) fn fits_new_rules(&self) -> bool {
-        let (latest, mut claims) = (self.latest_gate(), Claims::default());
+        let (latest, mut claims) = (self.latest_gate(), RequestClaims::default());
         latest
             .gate
             .settings
@@ -71,9 +71,9 @@ impl<D: Dialect> Holder<'_, D> {
         let open = std::mem::replace(&mut self.open, self.serving.gate.sessions.open(ip));
         self.open.set_current(open.is_current());
         self.has_followed_reload = true;
-        self.must_log_in_again |= !self.gate().takes_session_of(&serving.gate, ip);
+        self.must_log_in_again |= !self.gate().accepts_session_of(&serving.gate, ip);
         if !open.is_current() {
-            self.earlier = Some(Box::new(Earlier {
+            self.earlier = Some(Box::new(EarlierGateEntry {
                 open,
                 _serving: serving,
             }));
@@ -83,7 +83,7 @@ impl<D: Dialect> Holder<'_, D> {
 
     /// Notes the session's new flight, or that it has none. The session is loose if no fence binds the flight.
     #[inline]
-    pub(in crate::protocols::sql) fn note_flight(&mut self, flight: Option<&Flight<'_>>) {
+    pub(in crate::protocols::sql) fn record_flight(&mut self, flight: Option<&Flight<'_>>) {
         self.open
             .set_loose(flight.is_some_and(|flight| !flight.is_fenced_write()));
         self.open.set_current(flight.is_none());
@@ -99,6 +99,6 @@ impl<D: Dialect> Holder<'_, D> {
     }
 }
 
-fn includes(all: &Claims, part: &Claims) -> bool {
+fn includes(all: &RequestClaims, part: &RequestClaims) -> bool {
     fences(part).all(|fence| fences(all).any(|other| other == fence))
 }

@@ -2,38 +2,38 @@
 
 use std::sync::Arc;
 
-use super::Holder;
+use super::SqlHolder;
 use crate::base::Reason;
-use crate::decide::rules::Scope;
-use crate::decide::rules::database::Login;
+use crate::decide::rules::TokenScope;
+use crate::decide::rules::database::DatabaseLogin;
 use crate::gate::OUTDATED;
 use crate::gate::admission::Refusal;
-use crate::marks::keeper::LapseWaiter;
-use crate::protocols::sql::Dialect;
-use crate::protocols::sql::link::End;
+use crate::marks::keeper::ExpiryWaiter;
+use crate::protocols::sql::DatabaseDialect;
+use crate::protocols::sql::connections::SqlSessionEnd;
 
-impl<D: Dialect> Holder<'_, D> {
+impl<D: DatabaseDialect> SqlHolder<'_, D> {
     /// Whether each transaction of the session presents its own tokens. The first login decides that.
     pub(crate) fn is_per_transaction(&self) -> bool {
-        self.scope == Some(Scope::Transaction)
+        self.scope == Some(TokenScope::Transaction)
     }
 
     /// The scope of the session's present rule.
-    pub(super) fn scope_of_rule(&self) -> Scope {
+    pub(super) fn scope_of_rule(&self) -> TokenScope {
         self.gate().settings.rules.scope(self.rule())
     }
 
     /// Refuses a second login under a rule of the other scope, and a token that no transaction would carry.
-    pub(crate) fn check_scope(&self) -> Result<(), End> {
+    pub(crate) fn check_scope(&self) -> Result<(), SqlSessionEnd> {
         if self.scope != Some(self.scope_of_rule()) {
             let detail = "this user's rule has another scope than the first login's; open a new connection";
-            return Err(End::new(Reason::NotAllowed, detail));
+            return Err(SqlSessionEnd::new(Reason::NotAllowed, detail));
         }
         if !self.is_per_transaction() {
             return Ok(());
         }
         if self.rule().is_some_and(|rule| rule.has_any_token(&self.login)) {
-            self.object(Refusal::new(Reason::NotAllowed, TOKEN_IN_LOGIN))?;
+            self.refuse_if_enforced(Refusal::new(Reason::NotAllowed, TOKEN_IN_LOGIN))?;
         }
         match self.claims.is_enforced() && !self.keeper.is_owner() && !self.outlives_lease() {
             true => Err(self.not_owner()),
@@ -42,10 +42,10 @@ impl<D: Dialect> Holder<'_, D> {
     }
 
     /// Ends a session that can't go on under the rules of the last reload.
-    pub(in crate::protocols::sql) fn check_is_current(&self) -> Result<(), End> {
+    pub(in crate::protocols::sql) fn check_is_current(&self) -> Result<(), SqlSessionEnd> {
         let has_other_scope = self.scope.is_some_and(|scope| scope != self.scope_of_rule());
         match self.open.is_outdated() || self.must_log_in_again || has_other_scope {
-            true => Err(End::new(Reason::Draining, OUTDATED)),
+            true => Err(SqlSessionEnd::new(Reason::Draining, OUTDATED)),
             false => Ok(()),
         }
     }
@@ -59,24 +59,24 @@ impl<D: Dialect> Holder<'_, D> {
     }
 
     /// Changes what the client says about its transaction.
-    pub(in crate::protocols::sql) fn edit_login(&mut self, edit: impl FnOnce(&mut Login)) {
+    pub(in crate::protocols::sql) fn edit_login(&mut self, edit: impl FnOnce(&mut DatabaseLogin)) {
         edit(Arc::make_mut(&mut self.login));
         self.judge();
     }
 
     /// Whether a later transaction could be under other fences if `login` were the session's login.
-    pub(crate) fn would_change_rule(&self, login: &Login) -> bool {
+    pub(crate) fn would_change_rule(&self, login: &DatabaseLogin) -> bool {
         let rule = self.gate().settings.rules.rule_of(login);
         self.is_per_transaction() && rule.map(|rule| rule.index) != self.claims.rule()
     }
 
     /// The session has changed to a database with the same fences.
-    pub(crate) fn note_database(&mut self, database: String) {
+    pub(crate) fn record_database(&mut self, database: String) {
         Arc::make_mut(&mut self.login).database = database;
     }
 
     /// The connections of a pool have the same login between their transactions, and so the same claims.
-    pub(in crate::protocols::sql) fn share_login(&mut self) -> &Arc<Login> {
+    pub(in crate::protocols::sql) fn share_login(&mut self) -> &Arc<DatabaseLogin> {
         self.serving.core.login.share(&mut self.login);
         self.serving.core.claims.share(&mut self.claims);
         &self.login
@@ -93,11 +93,11 @@ impl<D: Dialect> Holder<'_, D> {
     }
 
     /// With this, a session without a token learns that this instance has stopped being the owner.
-    pub(in crate::protocols::sql) fn lapse_waiter(&self) -> Option<LapseWaiter> {
-        self.keeper.ownership.lapse_waiter()
+    pub(in crate::protocols::sql) fn expiry_waiter(&self) -> Option<ExpiryWaiter> {
+        self.keeper.ownership.expiry_waiter()
     }
 
-    pub(in crate::protocols::sql) fn not_owner(&self) -> End {
+    pub(in crate::protocols::sql) fn not_owner(&self) -> SqlSessionEnd {
         Refusal::not_owner(self.keeper).into()
     }
 }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use super::Holder;
+use super::SqlHolder;
 use crate::decide::rules::verdict::Verdict;
-use crate::observe::recent::traffic::{Shaped, Subject};
-use crate::protocols::sql::Dialect;
+use crate::observe::recent::traffic::{RequestSubject, ShapedText};
+use crate::protocols::sql::DatabaseDialect;
 
-impl<D: Dialect> Holder<'_, D> {
+impl<D: DatabaseDialect> SqlHolder<'_, D> {
     /// Whether the session's statements are counted if they go through.
     #[inline]
     pub(in crate::protocols::sql) fn is_counted(&self) -> bool {
@@ -28,9 +28,9 @@ impl<D: Dialect> Holder<'_, D> {
 
     /// Notes the time that the server took for a counted statement.
     #[inline(never)]
-    pub(in crate::protocols::sql) fn note_write_time(&self, took: Duration) {
+    pub(in crate::protocols::sql) fn record_write_time(&self, took: Duration) {
         if self.may_write() {
-            self.gate().traffic.note_write_time(took);
+            self.gate().traffic.record_write_time(took);
         }
     }
 
@@ -40,13 +40,13 @@ impl<D: Dialect> Holder<'_, D> {
     }
 
     /// A user's name can hold a token, so it loses its ids.
-    pub(super) fn subject(&self) -> Subject<Shaped<'_>> {
+    pub(super) fn subject(&self) -> RequestSubject<ShapedText<'_>> {
         if self.login.user.is_empty() {
-            return Subject::Other;
+            return RequestSubject::Other;
         }
-        Subject::Login {
-            database: Shaped::Fixed(&self.login.database),
-            user: Shaped::Key(self.login.user.as_bytes()),
+        RequestSubject::Login {
+            database: ShapedText::Fixed(&self.login.database),
+            user: ShapedText::Key(self.login.user.as_bytes()),
         }
     }
 }

@@ -1,16 +1,16 @@
 //! Warns of a session that has a token, and whose statements pass without a fence.
 
-use super::Holder;
-use crate::protocols::sql::Dialect;
+use super::SqlHolder;
+use crate::protocols::sql::DatabaseDialect;
 
-impl<D: Dialect> Holder<'_, D> {
+impl<D: DatabaseDialect> SqlHolder<'_, D> {
     /// A statement gives a value to one of the gate's names. Under a rule, that takes effect or is refused.
-    pub(crate) fn note_assignment(&mut self, name: &[u8]) {
+    pub(crate) fn record_assignment(&mut self, name: &[u8]) {
         self.has_unread_token |= self.rule().is_none() && self.gate().settings.rules.is_name_of_token(name);
     }
 
     /// The session has new claims.
-    pub(super) fn look_for_unread_token(&mut self) {
+    pub(super) fn check_for_unread_token(&mut self) {
         let rules = &self.gate().settings.rules;
         self.has_unread_token =
             self.claims.is_uncompared() && (self.has_unread_token || rules.carries_token(&self.login));
@@ -21,7 +21,10 @@ impl<D: Dialect> Holder<'_, D> {
     pub(super) fn warn_of_unread_token(&self) {
         if self.has_unread_token {
             let (warnings, rules) = (&self.gate().decisions(None).warnings, &self.gate().settings.rules);
-            warnings.passed(warnings.sample(|| rules.miss(&self.login)), self.origin.client());
+            warnings.passed(
+                warnings.sample(|| rules.near_miss(&self.login)),
+                self.origin.client(),
+            );
         }
     }
 }

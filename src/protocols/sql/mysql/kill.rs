@@ -12,16 +12,16 @@ use mysql_async::{OptsBuilder, SslOpts};
 use parking_lot::Mutex;
 
 use super::Mysql;
-use super::own::Own;
-use super::packets::Packets;
+use super::own_connection::OwnMysqlConn;
+use super::packets::PacketSequence;
 use crate::clients::mysql;
-use crate::config::{OwnPassword, Target, Url};
-use crate::gate::upstream::Conn;
+use crate::config::{OwnPassword, UpstreamTarget, UpstreamUrl};
+use crate::gate::upstream::UpstreamConn;
 use crate::observe::paced;
-use crate::protocols::sql::identity::OwnIdentity;
+use crate::protocols::sql::identity::OwnSessionId;
 use crate::protocols::sql::proof::SessionQueries;
-use crate::protocols::sql::{End, Holder, ServerKeys};
-use crate::wire::mysql::{LoginTerms, OK};
+use crate::protocols::sql::{SqlHolder, SqlServerKeys, SqlSessionEnd};
+use crate::wire::mysql::{OK, SessionCapabilities};
 
 /// The sessions whose statements are to be stopped by the next holder that waits at the same server.
 static OVERTAKEN: Mutex<Vec<Arc<KillTarget>>> = Mutex::new(Vec::new());
@@ -31,7 +31,7 @@ const NO_SUCH_THREAD: u16 = 1094;
 
 /// A server, and the number that it has given to a session.
 #[derive(Debug)]
-pub struct ServerSession {
+pub struct KillableSession {
     target: Arc<KillTarget>,
     /// How often the session was put into [`OVERTAKEN`].
     listings: AtomicU64,
@@ -41,14 +41,14 @@ pub struct ServerSession {
 #[derive(Clone, PartialEq, Debug)]
 pub struct ServerRun {
     /// It has an address in place of a name.
-    url: Url,
-    /// See `Identity::run` and `Identity::instance`. `None` if the session has no identity.
+    url: UpstreamUrl,
+    /// See `SqlSessionId::run` and `SqlSessionId::instance`. `None` if the session has no identity.
     run: Option<(String, Option<String>)>,
 }
 
 /// Why the gate's own user has not stopped a statement.
 #[derive(Debug, thiserror::Error)]
-enum KillError {
+enum KillQueryError {
     #[error(transparent)]
     Failed(#[from] mysql_async::Error),
     #[error("the server at the session's address is another one, or doesn't say who it is")]
@@ -72,11 +72,11 @@ enum KillState {
 
 impl ServerRun {
     /// For the holder's connection to the server.
-    pub fn of(holder: &Holder<'_, Mysql>, conn: &Conn) -> ServerRun {
+    pub fn of(holder: &SqlHolder<'_, Mysql>, conn: &UpstreamConn) -> ServerRun {
         let own = holder.proof_state.own.as_ref().and_then(|own| own.as_ref().ok());
         ServerRun {
             url: conn.same_server(&holder.gate().listener.upstream).url,
-            run: own.map(OwnIdentity::whole).map(|own| (own.run, own.instance)),
+            run: own.map(OwnSessionId::whole).map(|own| (own.run, own.instance)),
         }
     }
 
@@ -88,13 +88,13 @@ impl ServerRun {
     }
 }
 
-impl ServerSession {
+impl KillableSession {
     /// The session with this number on the holder's connection to the server.
-    pub fn new(holder: &Holder<'_, Mysql>, conn: &Conn, id: u64) -> ServerSession {
-        let (own, common) = (ServerRun::of(holder, conn), &holder.gate().listener.common);
+    pub fn new(holder: &SqlHolder<'_, Mysql>, conn: &UpstreamConn, id: u64) -> KillableSession {
+        let (own, common) = (ServerRun::of(holder, conn), &holder.gate().listener.shared_values);
         let server = common.find_or_add(|other| *other == own, || own.clone());
         let state = tokio::sync::Mutex::new(KillState::Clear);
-        ServerSession {
+        KillableSession {
             target: Arc::new(KillTarget { server, id, state }),
             listings: AtomicU64::new(0),
         }
@@ -121,10 +121,10 @@ impl ServerSession {
     }
 
     /// Stops the session's statement with the gate's own user, or else leaves that to the new holder.
-    pub async fn kill(&self, killer: Option<&Killer>) {
+    pub async fn kill(&self, own_user: Option<&OwnMysqlUser>) {
         let KillTarget { server, id, .. } = &*self.target;
-        if let Some(killer) = killer {
-            let Err(error) = killer.kill(server, *id).await else {
+        if let Some(own_user) = own_user {
+            let Err(error) = own_user.kill(server, *id).await else {
                 return;
             };
             paced!(warn, server = %server.url, %error, "upstream.username could not stop the statement of an older holder");
@@ -137,14 +137,18 @@ impl ServerSession {
     }
 }
 
-impl Drop for ServerSession {
+impl Drop for KillableSession {
     fn drop(&mut self) {
         OVERTAKEN.lock().retain(|target| !self.is(target));
     }
 }
 
 /// While a new holder waits, its idle connection to the server `at` stops the statements of older ones.
-pub async fn kill_overtaken(at: &ServerRun, server: &mut Conn, terms: &LoginTerms) -> Result<(), End> {
+pub async fn kill_overtaken(
+    at: &ServerRun,
+    server: &mut UpstreamConn,
+    terms: &SessionCapabilities,
+) -> Result<(), SqlSessionEnd> {
     let targets: Vec<_> = OVERTAKEN
         .lock()
         .iter()
@@ -163,9 +167,10 @@ pub async fn kill_overtaken(at: &ServerRun, server: &mut Conn, terms: &LoginTerm
             continue;
         }
         let before = std::mem::replace(&mut *state, KillState::Unanswered);
-        let answer = Packets::ask(server, &terms.query(&format!("KILL QUERY {}", target.id))).await?;
+        let response =
+            PacketSequence::round_trip(server, &terms.query(&format!("KILL QUERY {}", target.id))).await?;
         *state = before;
-        if answer.first() != Some(&OK) {
+        if response.first() != Some(&OK) {
             paced!(warn, server = %at.url, "a new holder could not stop the statement of an older one, and waits for its end; set upstream.username to a user who may stop it");
         }
     }
@@ -174,19 +179,19 @@ pub async fn kill_overtaken(at: &ServerRun, server: &mut Conn, terms: &LoginTerm
 
 /// The gate's own user at the server.
 #[derive(Clone, Debug)]
-pub struct Killer {
+pub struct OwnMysqlUser {
     user: String,
     password: Option<OwnPassword>,
     tls: Option<SslOpts>,
 }
 
-impl Killer {
-    pub(super) fn new(user: String, password: Option<OwnPassword>, server: &ServerKeys) -> Killer {
+impl OwnMysqlUser {
+    pub(super) fn new(user: String, password: Option<OwnPassword>, server: &SqlServerKeys) -> OwnMysqlUser {
         let tls = server.shared.tls.clone().map(|keys| {
             let pair = keys.cert_file.zip(keys.key_file);
             mysql::tls(keys.ca_file, pair, keys.server_name)
         });
-        Killer { user, password, tls }
+        OwnMysqlUser { user, password, tls }
     }
 
     pub(super) fn name(&self) -> &str {
@@ -195,15 +200,15 @@ impl Killer {
 
     /// The same user at the server with this URL. A connection may go to its address, and the certificate is for
     /// its name.
-    pub(super) fn for_host(&self, server: &Url) -> Killer {
+    pub(super) fn for_host(&self, server: &UpstreamUrl) -> OwnMysqlUser {
         let tls = self.tls.clone().map(|tls| {
             let name = tls.tls_hostname_override().or(server.host()).map(str::to_owned);
             tls.with_danger_tls_hostname_override(name)
         });
-        Killer { tls, ..self.clone() }
+        OwnMysqlUser { tls, ..self.clone() }
     }
 
-    pub(super) fn options(&self, server: &Url) -> OptsBuilder {
+    pub(super) fn options(&self, server: &UpstreamUrl) -> OptsBuilder {
         let options = OptsBuilder::default()
             .user(Some(&self.user))
             .pass(
@@ -214,20 +219,20 @@ impl Killer {
             .prefer_socket(false)
             .ssl_opts(self.tls.clone());
         match &server.target {
-            Target::Tcp { host, port } => options.ip_or_hostname(host).tcp_port(*port),
-            Target::Unix { path } => options.socket(path.to_str()),
+            UpstreamTarget::Tcp { host, port } => options.ip_or_hostname(host).tcp_port(*port),
+            UpstreamTarget::Unix { path } => options.socket(path.to_str()),
         }
     }
 
-    async fn kill(&self, server: &ServerRun, id: u64) -> Result<(), KillError> {
-        let mut own = Own(mysql::log_in(self.options(&server.url).into(), None).await?);
+    async fn kill(&self, server: &ServerRun, id: u64) -> Result<(), KillQueryError> {
+        let mut own = OwnMysqlConn(mysql::log_in(self.options(&server.url).into(), None).await?);
         if let Some(run) = &server.run
             && !Mysql::identify(&mut own)
                 .await
                 .is_ok_and(|it| (it.run, it.instance) == *run)
         {
             own.0.disconnect().await?;
-            return Err(KillError::OtherServer);
+            return Err(KillQueryError::OtherServer);
         }
         match own.0.query_drop(format!("KILL QUERY {id}")).await {
             Err(mysql_async::Error::Server(error)) if error.code == NO_SUCH_THREAD => {}

@@ -3,7 +3,7 @@
 
 mod kill;
 mod login;
-mod own;
+mod own_connection;
 mod packets;
 mod password;
 mod proof;
@@ -14,39 +14,45 @@ mod variables;
 
 use std::sync::Arc;
 
-use self::kill::{Killer, ServerSession};
-use self::packets::Packets;
-use self::proof::{Borrowed, SetAside};
+use self::kill::{KillableSession, OwnMysqlUser};
+use self::packets::PacketSequence;
+use self::proof::{BorrowedMysqlConn, InboxStash};
 use self::upstream_keys::MysqlUpstreamKeys;
 use self::variables::ServerVariables;
 use crate::base::Reason;
-use crate::config::{Configured, Cover, File, ListenerKeys, Optional, Reader, RuleList, Text, Upstream};
-use crate::decide::proof::{Case, Finding};
-use crate::decide::rules::database::Login;
+use crate::config::{
+    CheckedListener, ConfigReader, File, ListOfRules, ListenerKeys, Optional, ProofCoverage, Text,
+    UpstreamConfig,
+};
+use crate::decide::proof::{OrphanedSession, ProbeFinding};
+use crate::decide::rules::database::DatabaseLogin;
 use crate::gate::Gate;
 use crate::gate::admission::Refusal;
-use crate::gate::upstream::{Conn, Guide, OwnLogin, Search};
+use crate::gate::upstream::{OwnLoginStatus, PrimarySearch, SearchHandle, UpstreamConn};
 use crate::protocols::sql::{
-    self, ClientLink, Database, Dialect, End, Holder, Link, Reach, RuleKeys, Screened, ServerKeys, Session,
-    SessionKeys, SessionNames, Settings, shown,
+    self, ClientServerLink, DatabaseDialect, KillRights, ScreenResult, SessionNames, SqlClientConn,
+    SqlHolder, SqlProtocol, SqlRuleKeys, SqlServerKeys, SqlSession, SqlSessionEnd, SqlSessionKeys,
+    SqlSettings, shown,
 };
+#[doc(hidden)]
+pub use crate::released::names::protocols::sql::mysql::*;
 use crate::section;
-use crate::wire::conversation::{Activity, Conversation, Upcoming};
+use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation};
 use crate::wire::mysql::{
-    Batches, COM_INIT_DB, HEADER, LoginPacket, LoginTerms, MysqlCommands, MysqlConversation, MysqlStatements,
-    OK, Reading, error,
+    COM_INIT_DB, HEADER, LoginPacket, MysqlBatches, MysqlCommands, MysqlConversation, MysqlScanResult,
+    MysqlStatements, OK, SessionCapabilities, error,
 };
-use crate::wire::steps::Message;
+use crate::wire::steps::MessageSteps;
 
 /// A session with a MySQL server.
 #[derive(Debug)]
 pub struct Mysql {
-    terms: LoginTerms,
-    at_server: ServerSession,
+    terms: SessionCapabilities,
+    at_server: KillableSession,
     names: SessionNames,
     statements: MysqlStatements,
     commands: MysqlCommands,
-    batches: Batches,
+    batches: MysqlBatches,
     variables: ServerVariables,
     /// The gate has begun the transaction, and the server doesn't know yet.
     owes_begin: bool,
@@ -60,15 +66,15 @@ section! {
         upstream: MysqlUpstreamKeys,
         /// The rules, in order. The first rule that matches a login takes the session. Only a listener with mode: observe
         /// may have none.
-        rules: RuleList<RuleKeys> => "[{ name: all, resource: \"mysql/{database}\", token: { connection_attribute: fencing_token } }]",
-        ..session: SessionKeys,
+        rules: ListOfRules<SqlRuleKeys> => "[{ name: all, resource: \"mysql/{database}\", token: { connection_attribute: fencing_token } }]",
+        ..session: SqlSessionKeys,
     }
 }
 
 section! {
     /// The server.
     pub struct MysqlServerKeys = "an upstream" {
-        ..server: ServerKeys,
+        ..server: SqlServerKeys,
         /// A user with which fencegate stops the statements and ends the sessions of older holders, and asks whether
         /// a server takes writes. If left out, fencegate uses the connection of the new holder, which can do that
         /// only for the same user.
@@ -81,23 +87,26 @@ section! {
 /// The settings that only MySQL has.
 #[derive(Debug)]
 #[doc(hidden)]
-pub struct Options {
-    killer: Option<Killer>,
-    reach: Reach,
+pub struct MysqlDialectOptions {
+    own_user: Option<OwnMysqlUser>,
+    kill_rights: KillRights,
     proof: bool,
     proof_covers: Vec<String>,
 }
 
-impl Dialect for Mysql {
+impl DatabaseDialect for Mysql {
     const WORD: &'static str = "mysql";
     const ABOUT: &'static str = "Clients speak the protocol of MySQL and MariaDB. Each command is fenced.";
     const HAS_OUTAGE_ERRORS: bool = false;
 
     type Keys = MysqlKeys;
-    type Options = Options;
+    type Options = MysqlDialectOptions;
     type Conversation = MysqlConversation;
 
-    fn check(reader: &mut Reader, keys: MysqlKeys) -> Option<Configured<Settings<Options>>> {
+    fn check(
+        reader: &mut ConfigReader,
+        keys: MysqlKeys,
+    ) -> Option<CheckedListener<SqlSettings<MysqlDialectOptions>>> {
         let MysqlServerKeys {
             server,
             username,
@@ -105,130 +114,135 @@ impl Dialect for Mysql {
             ..
         } = keys.upstream;
         let password = server.own_password(reader, password_file.as_deref());
-        let killer = username.map(|user| Killer::new(user, password, &server));
+        let own_user = username.map(|user| OwnMysqlUser::new(user, password, &server));
         let proof_covers = reader.added.proof_covers.clone();
         sql::check(
             reader,
             (&keys.listener, &server, &keys.session),
             &keys.rules,
             &[],
-            Options {
-                killer,
-                reach: Reach::default(),
+            MysqlDialectOptions {
+                own_user,
+                kill_rights: KillRights::default(),
                 proof: server.proof,
                 proof_covers,
             },
         )
     }
 
-    fn search(guide: Guide, options: &Options) -> Option<Search> {
-        Some(role::search(guide, options.killer.as_ref()?))
+    fn search(guide: SearchHandle, options: &MysqlDialectOptions) -> Option<PrimarySearch> {
+        Some(role::search(guide, options.own_user.as_ref()?))
     }
 
-    fn records_sessions(options: &Options) -> bool {
+    fn records_sessions(options: &MysqlDialectOptions) -> bool {
         options.proof
     }
 
-    fn own_user(options: &Options) -> Option<(&str, &Reach)> {
-        Some((options.killer.as_ref()?.name(), &options.reach))
+    fn own_user(options: &MysqlDialectOptions) -> Option<(&str, &KillRights)> {
+        Some((options.own_user.as_ref()?.name(), &options.kill_rights))
     }
 
-    fn proof_covers(options: &Options) -> &[String] {
+    fn proof_covers(options: &MysqlDialectOptions) -> &[String] {
         &options.proof_covers
     }
 
     async fn remote_parts(
         &self,
-        server: &mut Conn,
-        answer_len: usize,
+        server: &mut UpstreamConn,
+        response_len: usize,
         _: &MysqlConversation,
-    ) -> Result<Vec<String>, End> {
-        let aside = SetAside::new(server, answer_len);
-        let mut line = Borrowed {
-            server: &mut *aside.server,
+    ) -> Result<Vec<String>, SqlSessionEnd> {
+        let stash = InboxStash::new(server, response_len);
+        let mut conn = BorrowedMysqlConn {
+            server: &mut *stash.server,
             at: self.at_server.server(),
             terms: &self.terms,
             greeting: None,
             is_free: true,
         };
-        sql::proof::parts_after_cancel::<Self>(&mut line).await
+        sql::proof::parts_after_cancel::<Self>(&mut conn).await
     }
 
-    async fn prove(gate: &Gate<Database<Self>>, cases: &[Arc<Case>]) -> Vec<Finding> {
-        let Some(user) = &gate.settings.options.killer else {
-            return vec![Finding::Unprovable("there is no upstream.username".into()); cases.len()];
+    async fn prove(gate: &Gate<SqlProtocol<Self>>, orphans: &[Arc<OrphanedSession>]) -> Vec<ProbeFinding> {
+        let Some(user) = &gate.settings.options.own_user else {
+            return vec![ProbeFinding::Unprovable("there is no upstream.username".into()); orphans.len()];
         };
-        let open = |name: &_, server: &Upstream, _database: Option<&str>| role::open(user, name, &server.url);
-        let cover = Cover::new(&gate.settings.options.proof_covers);
-        sql::proof::prove::<Self, _, _>((&gate.listener.upstream, gate.route()), cases, &cover, open).await
+        let open =
+            |name: &_, server: &UpstreamConfig, _database: Option<&str>| role::open(user, name, &server.url);
+        let cover = ProofCoverage::new(&gate.settings.options.proof_covers);
+        sql::proof::prove::<Self, _, _>((&gate.listener.upstream, gate.route()), orphans, &cover, open).await
     }
 
-    async fn try_login(gate: &Gate<Database<Self>>) -> OwnLogin {
-        let Some(user) = &gate.settings.options.killer else {
-            return OwnLogin::Absent;
+    async fn try_login(gate: &Gate<SqlProtocol<Self>>) -> OwnLoginStatus {
+        let Some(user) = &gate.settings.options.own_user else {
+            return OwnLoginStatus::Absent;
         };
         sql::proof::try_login(gate, |server| role::open(user, &server.url, &server.url)).await
     }
 
     async fn log_in(
-        holder: &mut Holder<'_, Self>,
-        client: ClientLink,
-    ) -> Option<(Self, Link<MysqlConversation>)> {
+        holder: &mut SqlHolder<'_, Self>,
+        client: SqlClientConn,
+    ) -> Option<(Self, ClientServerLink<MysqlConversation>)> {
         login::log_in(holder, client).await
     }
 
-    async fn relay(session: &mut Session<'_, Self>) -> End {
+    async fn relay(session: &mut SqlSession<'_, Self>) -> SqlSessionEnd {
         sql::transaction::relay(session).await
     }
 
     /// Under `scope: session`, only a login presents a token. A command that tries it in another way ends the session.
     fn screen(
         &mut self,
-        holder: &mut Holder<'_, Self>,
-        link: &Link<MysqlConversation>,
+        holder: &mut SqlHolder<'_, Self>,
+        link: &ClientServerLink<MysqlConversation>,
         len: usize,
         _is_fenced: bool,
-    ) -> Result<Screened, End> {
+    ) -> Result<ScreenResult, SqlSessionEnd> {
         let (piece, names) = (&link.client.inbox.filled()[..len], self.names.of(holder));
         let conversation = &link.conversation;
-        let is_start = !conversation.is_sending() && conversation.activity() == Activity::Idle;
+        let is_start = !conversation.is_sending() && conversation.activity() == ServerActivity::Idle;
         if is_start && self.batches.needs_more(piece, conversation) {
-            return Ok(Screened::Incomplete);
+            return Ok(ScreenResult::Incomplete);
         }
         let reading = self.statements.read(piece, conversation, names);
         if is_start && !matches!(reading, Ok(None)) {
             self.batches
-                .note_sent(piece, &mut self.statements, conversation, names);
+                .record_sent(piece, &mut self.statements, conversation, names);
         }
         let (kind, name) = match reading {
-            Ok(None) => return Ok(Screened::Incomplete),
-            Ok(Some(Reading::Nothing)) => return Ok(Screened::Fenced),
-            Ok(Some(Reading::Variable(name))) => ("the variable @", name),
-            Ok(Some(Reading::Attribute(name))) => ("the query attribute ", name),
+            Ok(None) => return Ok(ScreenResult::Incomplete),
+            Ok(Some(MysqlScanResult::Nothing)) => return Ok(ScreenResult::Fenced),
+            Ok(Some(MysqlScanResult::Variable(name))) => ("the variable @", name),
+            Ok(Some(MysqlScanResult::Attribute(name))) => ("the query attribute ", name),
             Err(malformed) => {
-                holder.object(Refusal::new(Reason::BadRequest, malformed.0))?;
-                return Ok(Screened::Fenced);
+                holder.refuse_if_enforced(Refusal::new(Reason::BadRequest, malformed.0))?;
+                return Ok(ScreenResult::Fenced);
             }
         };
-        holder.note_assignment(&name);
+        holder.record_assignment(&name);
         let name = shown(&name);
         let detail = format!(
             "{kind}{name} can't change the token or the resource; send them in the login of a new connection, or of COM_CHANGE_USER"
         );
-        holder.object(Refusal::new(Reason::NotAllowed, detail))?;
-        Ok(Screened::Fenced)
+        holder.refuse_if_enforced(Refusal::new(Reason::NotAllowed, detail))?;
+        Ok(ScreenResult::Fenced)
     }
 
-    fn send_ahead(&mut self, holder: &Holder<'_, Self>, link: &Link<MysqlConversation>) -> Upcoming {
+    fn send_ahead(
+        &mut self,
+        holder: &SqlHolder<'_, Self>,
+        link: &ClientServerLink<MysqlConversation>,
+    ) -> ClientInput {
         let (bytes, names) = (link.client.inbox.filled(), self.names.of(holder));
         match self
             .batches
             .next(bytes, &mut self.statements, &link.conversation, names)
         {
-            Upcoming::Piece(len) if self.commands.completed(&bytes[..len]).is_some() => Upcoming::Early,
-            Upcoming::Piece(len) => {
-                self.commands.note_sent(&bytes[..len], &Message::Nothing);
-                Upcoming::Piece(len)
+            ClientInput::Piece(len) if self.commands.completed(&bytes[..len]).is_some() => ClientInput::Early,
+            ClientInput::Piece(len) => {
+                self.commands.record_sent(&bytes[..len], &MessageSteps::Nothing);
+                ClientInput::Piece(len)
             }
             waits => waits,
         }
@@ -236,13 +250,13 @@ impl Dialect for Mysql {
 
     async fn handle(
         &mut self,
-        holder: &mut Holder<'_, Self>,
-        link: &mut Link<MysqlConversation>,
+        holder: &mut SqlHolder<'_, Self>,
+        link: &mut ClientServerLink<MysqlConversation>,
         len: usize,
-    ) -> Result<(), End> {
+    ) -> Result<(), SqlSessionEnd> {
         let command = link.client.inbox.filled()[HEADER..len].to_vec();
         link.client.inbox.consume(len);
-        let mut packets = Packets::after_command();
+        let mut packets = PacketSequence::after_command();
         holder.restart_login();
         let handled = match command[0] {
             COM_INIT_DB => change_database(holder, link, &mut packets, &command).await,
@@ -251,14 +265,14 @@ impl Dialect for Mysql {
         handled.inspect_err(|_| link.conversation = MysqlConversation::logging_in(packets.to_client))
     }
 
-    async fn cancel(&self, gate: &Gate<Database<Self>>, is_lost: bool) {
+    async fn cancel(&self, gate: &Gate<SqlProtocol<Self>>, is_lost: bool) {
         // After a restart or a failover, another session may have this one's number.
         if !is_lost {
             // The session has the same server as the route. Otherwise its connection would be lost.
             let host = gate.route().and_then(|route| route.server());
-            let killer = gate.settings.options.killer.as_ref().zip(host.as_ref());
+            let own_user = gate.settings.options.own_user.as_ref().zip(host.as_ref());
             self.at_server
-                .kill(killer.map(|(killer, host)| killer.for_host(host)).as_ref())
+                .kill(own_user.map(|(own_user, host)| own_user.for_host(host)).as_ref())
                 .await;
         }
     }
@@ -269,12 +283,12 @@ impl Dialect for Mysql {
 }
 
 impl Mysql {
-    fn new(holder: &Holder<'_, Self>, login: LoginPacket, at_server: ServerSession) -> Mysql {
+    fn new(holder: &SqlHolder<'_, Self>, login: LoginPacket, at_server: KillableSession) -> Mysql {
         Mysql {
             names: SessionNames::new(holder, login::RESERVED),
             statements: MysqlStatements::new(&login),
             commands: MysqlCommands::new(&login),
-            batches: Batches::default(),
+            batches: MysqlBatches::default(),
             variables: ServerVariables::default(),
             owes_begin: false,
             terms: login.into_terms(),
@@ -284,14 +298,14 @@ impl Mysql {
 
     async fn change_user(
         &mut self,
-        holder: &mut Holder<'_, Self>,
-        link: &mut Link<MysqlConversation>,
-        packets: &mut Packets,
+        holder: &mut SqlHolder<'_, Self>,
+        link: &mut ClientServerLink<MysqlConversation>,
+        packets: &mut PacketSequence,
         command: &[u8],
-    ) -> Result<(), End> {
+    ) -> Result<(), SqlSessionEnd> {
         let login = self.terms.parse_change(command)?;
         (self.statements, self.commands) = (MysqlStatements::new(&login), MysqlCommands::new(&login));
-        self.batches = Batches::default();
+        self.batches = MysqlBatches::default();
         link.conversation =
             login::authenticate(holder, packets, (&mut link.client, &mut link.server), login, None).await?;
         Ok(())
@@ -300,13 +314,13 @@ impl Mysql {
 
 /// Passes `COM_INIT_DB` on, if the session stays under the same fences. The command changes no data.
 async fn change_database(
-    holder: &mut Holder<'_, Mysql>,
-    link: &mut Link<MysqlConversation>,
-    packets: &mut Packets,
+    holder: &mut SqlHolder<'_, Mysql>,
+    link: &mut ClientServerLink<MysqlConversation>,
+    packets: &mut PacketSequence,
     command: &[u8],
-) -> Result<(), End> {
+) -> Result<(), SqlSessionEnd> {
     let database = String::from_utf8_lossy(&command[1..]).into_owned();
-    let login = Login {
+    let login = DatabaseLogin {
         database,
         ..holder.login().clone()
     };
@@ -317,14 +331,16 @@ async fn change_database(
             let text = holder.refuse(&refusal);
             return link.client.send(&error(packets.to_client, &text)).await;
         }
-        holder.object(refusal)?;
+        holder.refuse_if_enforced(refusal)?;
     }
-    let answer = holder.in_time(Packets::ask(&mut link.server, command)).await?;
-    if answer.first() == Some(&OK) && holder.is_per_transaction() {
-        holder.note_database(login.database);
-    } else if answer.first() == Some(&OK) {
+    let response = holder
+        .in_time(PacketSequence::round_trip(&mut link.server, command))
+        .await?;
+    if response.first() == Some(&OK) && holder.is_per_transaction() {
+        holder.record_database(login.database);
+    } else if response.first() == Some(&OK) {
         holder.present(login.user.as_bytes(), &command[1..], login.settings);
         holder.admit(&link.client.stream).await?.settle();
     }
-    packets.send_client(&mut link.client, &answer).await
+    packets.send_client(&mut link.client, &response).await
 }

@@ -13,11 +13,11 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::packets::Packets;
+use super::packets::PacketSequence;
 use crate::base::Reason;
 use crate::clients::mysql::password::{KEY_BYTES, encrypt, mixed};
-use crate::gate::upstream::Conn;
-use crate::protocols::sql::{ClientLink, End};
+use crate::gate::upstream::UpstreamConn;
+use crate::protocols::sql::{SqlClientConn, SqlSessionEnd};
 use crate::wire::mysql::{ASKS_FOR_KEY, ERR, MORE_DATA};
 
 /// It stays for the life of the process, because some drivers keep a key for their next login.
@@ -27,30 +27,34 @@ static COMPUTING: Semaphore = Semaphore::const_new(1);
 
 /// Turns the client's answer to a request for the password into the answer that the server expects.
 pub async fn convert(
-    packets: &mut Packets,
-    (client, server): (&mut ClientLink, &mut Conn),
-    answer: Vec<u8>,
+    packets: &mut PacketSequence,
+    (client, server): (&mut SqlClientConn, &mut UpstreamConn),
+    response: Vec<u8>,
     nonce: &[u8],
-) -> Result<Vec<u8>, End> {
+) -> Result<Vec<u8>, SqlSessionEnd> {
     let stream = server.stream();
     let takes_clear_text = stream.secured().is_some() || stream.peer_address().is_none();
     // A client's TLS may end at `fencegate hold`, if that runs on this host.
     let may_have_tls = client.stream.secured().is_some() || client.stream.is_local();
-    match (takes_clear_text, answer == ASKS_FOR_KEY, is_encrypted(&answer)) {
+    match (
+        takes_clear_text,
+        response == ASKS_FOR_KEY,
+        is_encrypted(&response),
+    ) {
         (true, true, _) => {
             send_own_key(packets, client).await?;
             Ok(decrypt(packets.read_client(client).await?, nonce).await)
         }
-        (true, _, true) => Ok(decrypt(answer, nonce).await),
+        (true, _, true) => Ok(decrypt(response, nonce).await),
         // Through `fencegate hold`, a client without TLS arrives inside TLS. So not every answer is clear text.
         (false, false, false) if may_have_tls => {
-            encrypt_for_server(packets, (client, server), &mixed(&answer, nonce)).await
+            encrypt_for_server(packets, (client, server), &mixed(&response, nonce)).await
         }
-        _ => Ok(answer),
+        _ => Ok(response),
     }
 }
 
-async fn send_own_key(packets: &mut Packets, client: &mut ClientLink) -> Result<(), End> {
+async fn send_own_key(packets: &mut PacketSequence, client: &mut SqlClientConn) -> Result<(), SqlSessionEnd> {
     let key = compute(|| {
         let key = OWN_KEY.get_or_init(|| PrivateKey::new(&mut SysRng, 8 * KEY_BYTES).ok());
         key.as_ref()?
@@ -59,8 +63,9 @@ async fn send_own_key(packets: &mut Packets, client: &mut ClientLink) -> Result<
             .ok()
     });
     let key = key.await;
-    let key =
-        key.ok_or_else(|| End::new(Reason::Overloaded, "the gate can't make a key for the password"))?;
+    let key = key.ok_or_else(|| {
+        SqlSessionEnd::new(Reason::Overloaded, "the gate can't make a key for the password")
+    })?;
     packets
         .send_client(client, &[&[MORE_DATA], key.as_bytes()].concat())
         .await
@@ -80,28 +85,31 @@ async fn compute<T: Send + 'static>(work: impl FnOnce() -> Option<T> + Send + 's
 }
 
 async fn encrypt_for_server(
-    packets: &mut Packets,
-    (client, server): (&mut ClientLink, &mut Conn),
+    packets: &mut PacketSequence,
+    (client, server): (&mut SqlClientConn, &mut UpstreamConn),
     secret: &[u8],
-) -> Result<Vec<u8>, End> {
+) -> Result<Vec<u8>, SqlSessionEnd> {
     packets.send_server(server, &ASKS_FOR_KEY).await?;
-    let answer = packets.read_server(server).await?;
-    if answer.first() == Some(&ERR) {
-        return packets.send_client(client, &answer).await.and(Err(End::Over));
+    let response = packets.read_server(server).await?;
+    if response.first() == Some(&ERR) {
+        return packets
+            .send_client(client, &response)
+            .await
+            .and(Err(SqlSessionEnd::Over));
     }
-    let key = answer.strip_prefix(&[MORE_DATA]);
+    let key = response.strip_prefix(&[MORE_DATA]);
     if let Some(encrypted) = key.and_then(|key| encrypt(key, secret)) {
         return Ok(encrypted);
     }
     // This ends the login in order.
     packets.send_server(server, &NO_PASSWORD).await?;
     packets.read_server(server).await?;
-    Err(End::new(Reason::NotAllowed, NEEDS_TLS))
+    Err(SqlSessionEnd::new(Reason::NotAllowed, NEEDS_TLS))
 }
 
 /// A client that has a key already sends random bytes, as many as the key has.
-fn is_encrypted(answer: &[u8]) -> bool {
-    answer.len().is_multiple_of(128) && str::from_utf8(answer).is_err()
+fn is_encrypted(response: &[u8]) -> bool {
+    response.len().is_multiple_of(128) && str::from_utf8(response).is_err()
 }
 
 /// Each decryption seems to take this long.

@@ -11,14 +11,14 @@ use tokio::time::sleep;
 
 use super::Mysql;
 use super::kill::{ServerRun, kill_overtaken};
-use super::packets::Packets;
-use crate::decide::proof::{Finding, NameId};
-use crate::gate::upstream::{Conn, PollError};
+use super::packets::PacketSequence;
+use crate::decide::proof::{ProbeFinding, ResourceId};
+use crate::gate::upstream::{PollError, UpstreamConn};
 use crate::observe::paced;
-use crate::protocols::sql::End;
-use crate::protocols::sql::proof::{Identity, POOLER, SessionQueries, SqlConnection, Unanswered};
+use crate::protocols::sql::SqlSessionEnd;
+use crate::protocols::sql::proof::{POOLER, SessionQueries, SqlConnection, SqlQueryError, SqlSessionId};
 use crate::protocols::sql::transaction::put_before;
-use crate::wire::mysql::{COM_PING, EOF, ERR, Greeting, LoginTerms, OK, first_column};
+use crate::wire::mysql::{COM_PING, EOF, ERR, MysqlGreeting, OK, SessionCapabilities, first_column};
 
 impl SessionQueries for Mysql {
     /// All engines but those that write on this server or not at all. A user doesn't see all tables that its triggers
@@ -31,10 +31,10 @@ impl SessionQueries for Mysql {
     const REUSES_NUMBERS: bool = false;
     const RIGHTS: &'static str = "set upstream.username to a user with CONNECTION ADMIN and PROCESS";
 
-    async fn identify(conn: &mut impl SqlConnection) -> Result<Identity, Unanswered> {
+    async fn identify(conn: &mut impl SqlConnection) -> Result<SqlSessionId, SqlQueryError> {
         // The start is known in whole seconds. In its first second, a run could be mistaken for the next one.
         for _ in 0..15 {
-            let rows = conn.ask(IDENTITY).await?;
+            let rows = conn.query(IDENTITY).await?;
             let Some(said) = rows.first().and_then(|row| IdentityRow::parse(row)) else {
                 break;
             };
@@ -43,49 +43,55 @@ impl SessionQueries for Mysql {
             if id.is_some_and(|id| id != said.id)
                 || version.is_some_and(|it| !it.ends_with(said.version.as_bytes()))
             {
-                return Err(Unanswered::because(POOLER));
+                return Err(SqlQueryError::because(POOLER));
             }
             if said.age > 0 {
                 // Both follow `SET timestamp`, which can make the age wrap around.
-                let run = format!("{}-{}", said.now.wrapping_sub(said.age), NameId::of(said.server));
-                return Ok(Identity {
+                let run = format!(
+                    "{}-{}",
+                    said.now.wrapping_sub(said.age),
+                    ResourceId::of(said.server)
+                );
+                return Ok(SqlSessionId {
                     instance: Some(said.instance.to_owned()),
                     user: Some(said.user.to_owned()),
-                    ..Identity::new(run, said.id, String::new())
+                    ..SqlSessionId::new(run, said.id, String::new())
                 });
             }
             sleep(Duration::from_millis(100)).await;
         }
-        Err(Unanswered::because("the server doesn't say when it has started"))
+        Err(SqlQueryError::because(
+            "the server doesn't say when it has started",
+        ))
     }
 
-    async fn missing_rights(conn: &mut impl SqlConnection) -> Result<Vec<String>, Unanswered> {
+    async fn missing_rights(conn: &mut impl SqlConnection) -> Result<Vec<String>, SqlQueryError> {
         let missing = missing_right(conn, RIGHTS_TO_KILL).await?;
         Ok(Vec::from_iter(
             missing.map(|right| format!("{right}, PROCESS ON *.*")),
         ))
     }
 
-    async fn sees_all(conn: &mut impl SqlConnection) -> Result<bool, Unanswered> {
+    async fn sees_all(conn: &mut impl SqlConnection) -> Result<bool, SqlQueryError> {
         Ok(missing_right(conn, RIGHTS_FOR_SYSTEM_USERS).await?.is_none())
     }
 
     async fn end(
         conn: &mut impl SqlConnection,
-        own: &Identity,
-        sessions: &[&Identity],
-    ) -> Result<Vec<Finding>, Unanswered> {
+        own: &SqlSessionId,
+        sessions: &[&SqlSessionId],
+    ) -> Result<Vec<ProbeFinding>, SqlQueryError> {
         let mut findings = Vec::new();
-        for Identity { id, user, .. } in sessions {
-            findings.push(match conn.ask(&format!("KILL CONNECTION {id}")).await {
-                Ok(_) => Finding::Alive,
-                Err(Unanswered::Error { code: UNKNOWN, .. }) => Finding::Gone,
+        for SqlSessionId { id, user, .. } in sessions {
+            findings.push(match conn.query(&format!("KILL CONNECTION {id}")).await {
+                Ok(_) => ProbeFinding::Alive,
+                Err(SqlQueryError::Error { code: UNKNOWN, .. }) => ProbeFinding::Gone,
                 // It is in a trigger or routine of another definer. A later `KILL` finds it outside.
-                Err(Unanswered::Error { code: DENIED, .. }) if user.is_some() && *user == own.user => {
-                    Finding::Alive
+                Err(SqlQueryError::Error { code: DENIED, .. }) if user.is_some() && *user == own.user => {
+                    ProbeFinding::Alive
                 }
-                Err(Unanswered::Error { code: DENIED, .. }) => without_right(conn, *id).await?,
-                Err(Unanswered::Error { text, .. }) => Finding::Unprovable(text.into()),
+                Err(SqlQueryError::Error { code: DENIED, .. }) => without_right(conn, *id).await?,
+                Err(SqlQueryError::Error { text, .. }) => ProbeFinding::Unprovable(text.into()),
                 Err(broken) => return Err(broken),
             });
         }
@@ -93,11 +99,11 @@ impl SessionQueries for Mysql {
     }
 }
 
-/// `question` lists the rights of which one is enough. Gives the first, if the user has none of them. `SHOW GRANTS`
+/// `query` lists the rights of which one is enough. Gives the first, if the user has none of them. `SHOW GRANTS`
 /// includes the rights of the active roles.
-async fn missing_right(conn: &mut impl SqlConnection, question: &str) -> Result<Option<String>, Unanswered> {
-    let sufficient = conn.ask(question).await?.concat();
-    let grants = conn.ask("SHOW GRANTS").await?;
+async fn missing_right(conn: &mut impl SqlConnection, query: &str) -> Result<Option<String>, SqlQueryError> {
+    let sufficient = conn.query(query).await?.concat();
+    let grants = conn.query("SHOW GRANTS").await?;
     let global = grants
         .iter()
         .filter_map(|grant| grant.strip_prefix("GRANT ")?.split_once(" ON *.* TO "));
@@ -111,19 +117,19 @@ async fn missing_right(conn: &mut impl SqlConnection, question: &str) -> Result<
 }
 
 /// A user who sees a session, and may not end it, waits for its end.
-async fn without_right(conn: &mut impl SqlConnection, id: u64) -> Result<Finding, Unanswered> {
+async fn without_right(conn: &mut impl SqlConnection, id: u64) -> Result<ProbeFinding, SqlQueryError> {
     let sql =
         format!("SELECT CAST(ID AS BINARY) FROM information_schema.PROCESSLIST WHERE ID = {id} LIMIT 1");
-    match conn.ask(&sql).await {
+    match conn.query(&sql).await {
         Ok(rows) if !rows.is_empty() => {
             paced!(
                 warn,
                 id,
                 "an old session could not be ended, and new holders wait for its end; end it with KILL, and grant CONNECTION ADMIN to upstream.username"
             );
-            Ok(Finding::Alive)
+            Ok(ProbeFinding::Alive)
         }
-        Ok(_) | Err(Unanswered::Error { .. }) => Ok(Finding::Unprovable(NO_RIGHT.into())),
+        Ok(_) | Err(SqlQueryError::Error { .. }) => Ok(ProbeFinding::Unprovable(NO_RIGHT.into())),
         Err(broken) => Err(broken),
     }
 }
@@ -155,18 +161,18 @@ impl IdentityRow<'_> {
 }
 
 /// The connection of a client, between two of its commands.
-pub(super) struct Borrowed<'a> {
-    pub server: &'a mut Conn,
+pub(super) struct BorrowedMysqlConn<'a> {
+    pub server: &'a mut UpstreamConn,
     pub at: &'a ServerRun,
-    pub terms: &'a LoginTerms,
+    pub terms: &'a SessionCapabilities,
     /// Only during the first login.
-    pub greeting: Option<&'a Greeting>,
+    pub greeting: Option<&'a MysqlGreeting>,
     pub is_free: bool,
 }
 
-impl SqlConnection for Borrowed<'_> {
-    async fn ask(&mut self, sql: &str) -> Result<Vec<String>, Unanswered> {
-        let mut packets = Packets::default();
+impl SqlConnection for BorrowedMysqlConn<'_> {
+    async fn query(&mut self, sql: &str) -> Result<Vec<String>, SqlQueryError> {
+        let mut packets = PacketSequence::default();
         packets.send_server(self.server, &self.terms.query(sql)).await?;
         let (mut rows, mut before_rows) = (Vec::new(), None);
         loop {
@@ -177,14 +183,14 @@ impl SqlConnection for Borrowed<'_> {
                         .strip_prefix(b"#")
                         .and_then(|rest| rest.get(5..))
                         .unwrap_or(text);
-                    return Err(Unanswered::Error {
+                    return Err(SqlQueryError::Error {
                         code: u16::from_le_bytes([*low, *high]),
                         text: PollError::quoted(String::from_utf8_lossy(text)),
                     });
                 }
                 (None, [OK, ..]) | (Some(0), [EOF, ..]) => return Ok(rows),
                 (None, [1]) => Some(1 + u8::from(self.terms.has_eof_packets())),
-                (None, _) => return Err(End::unreachable("it doesn't answer like MySQL").into()),
+                (None, _) => return Err(SqlSessionEnd::unreachable("it doesn't answer like MySQL").into()),
                 (Some(0), row) => {
                     rows.extend(first_column(row).map(|text| String::from_utf8_lossy(text).into_owned()));
                     Some(0)
@@ -207,15 +213,18 @@ impl SqlConnection for Borrowed<'_> {
     }
 
     /// A statement with a table clears the warnings, and this one also `FOUND_ROWS()`. A ping clears `ROW_COUNT()`.
-    async fn tidy(&mut self) -> Result<(), End> {
-        if let Err(Unanswered::Broken(end)) = self.ask("SELECT 1 FROM (SELECT 1) AS fencegate LIMIT 0").await
+    async fn clear_traces(&mut self) -> Result<(), SqlSessionEnd> {
+        if let Err(SqlQueryError::Broken(end)) =
+            self.query("SELECT 1 FROM (SELECT 1) AS fencegate LIMIT 0").await
         {
             return Err(end);
         }
-        Packets::ask(self.server, &[COM_PING]).await.map(drop)
+        PacketSequence::round_trip(self.server, &[COM_PING])
+            .await
+            .map(drop)
     }
 
-    async fn meanwhile(&mut self) -> Result<(), End> {
+    async fn work_while_waiting(&mut self) -> Result<(), SqlSessionEnd> {
         match self.is_free {
             true => kill_overtaken(self.at, self.server, self.terms).await,
             false => Ok(()),
@@ -224,22 +233,22 @@ impl SqlConnection for Borrowed<'_> {
 }
 
 /// Keeps the client's answers out of the server's inbox, until it is dropped.
-pub(super) struct SetAside<'a> {
-    pub server: &'a mut Conn,
-    answers: Vec<u8>,
+pub(super) struct InboxStash<'a> {
+    pub server: &'a mut UpstreamConn,
+    responses: Vec<u8>,
 }
 
-impl<'a> SetAside<'a> {
-    pub fn new(server: &'a mut Conn, answer_len: usize) -> Self {
-        let answers = server.inbox.filled()[..answer_len].to_vec();
-        server.inbox.consume(answer_len);
-        SetAside { server, answers }
+impl<'a> InboxStash<'a> {
+    pub fn new(server: &'a mut UpstreamConn, response_len: usize) -> Self {
+        let responses = server.inbox.filled()[..response_len].to_vec();
+        server.inbox.consume(response_len);
+        InboxStash { server, responses }
     }
 }
 
-impl Drop for SetAside<'_> {
+impl Drop for InboxStash<'_> {
     fn drop(&mut self) {
-        put_before(&mut self.server.inbox, &self.answers);
+        put_before(&mut self.server.inbox, &self.responses);
     }
 }
 

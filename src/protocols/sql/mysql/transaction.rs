@@ -6,30 +6,31 @@
 
 use super::Mysql;
 use super::login::RESERVED;
-use super::proof::Borrowed;
+use super::proof::BorrowedMysqlConn;
 use crate::base::Reason;
 use crate::marks::keeper::Flight;
 use crate::protocols::sql::transaction::{
-    Aside, Cancelled, Failure, Handling, Move, Rest, Transaction, Transactional, put_before,
+    CancelErrors, MessageHandling, QuiesceOutcome, RelayAction, SideChannel, SqlTransaction,
+    TransactionDialect, TransactionRefusal, put_before,
 };
-use crate::protocols::sql::{End, Holder, Link, Session, proof};
-use crate::wire::conversation::{Activity, Conversation};
+use crate::protocols::sql::{ClientServerLink, SqlHolder, SqlSession, SqlSessionEnd, proof};
+use crate::wire::conversation::{ServerActivity, SqlConversation};
 use crate::wire::mysql::{
     COM_CHANGE_USER, COM_PING, ERR, HEADER, MysqlCommands, MysqlConversation, OK, PAYLOAD_MAX, error, header,
     packet,
 };
-use crate::wire::sql::Names;
-use crate::wire::steps::{Listed, Message, Step};
+use crate::wire::sql::ReservedNames;
+use crate::wire::steps::{HarmlessStatements, MessageSteps, SqlStep};
 
-type Server<'a> = Aside<'a, MysqlConversation>;
+type MysqlSideChannel<'a> = SideChannel<'a, MysqlConversation>;
 
-/// See [`Transactional::Task`].
+/// See [`TransactionDialect::Task`].
 #[derive(Debug)]
-pub(crate) enum Task {
+pub(crate) enum MysqlTask {
     /// Answers a command of this length with an error. The server gets `repair` in its place. With `ends`, the
     /// transaction is over after that.
     Fail {
-        failure: Failure,
+        failure: TransactionRefusal,
         ends: bool,
         len: usize,
         repair: Option<Vec<u8>>,
@@ -39,26 +40,26 @@ pub(crate) enum Task {
     Clear,
 }
 
-impl Transactional for Mysql {
+impl TransactionDialect for Mysql {
     const TOKEN: &'static str = RESERVED;
-    const CURE: &'static str = "right after BEGIN, and before other work in the same query, send a SET with nothing but \
+    const HINT: &'static str = "right after BEGIN, and before other work in the same query, send a SET with nothing but \
         user variables, where each value is a string, a number or a parameter";
     const PREPARING_READS: bool = false;
     const CHAINS_UNASKED: bool = true;
     const ADMITS_AT_REST: bool = true;
 
-    type Task = Task;
+    type Task = MysqlTask;
 
-    fn next_move(
+    fn next_action(
         &mut self,
-        transaction: &mut Transaction,
-        holder: &mut Holder<'_, Self>,
-        link: &mut Link<MysqlConversation>,
+        transaction: &mut SqlTransaction,
+        holder: &mut SqlHolder<'_, Self>,
+        link: &mut ClientServerLink<MysqlConversation>,
         len: usize,
-    ) -> Result<Move<Task>, End> {
+    ) -> Result<RelayAction<MysqlTask>, SqlSessionEnd> {
         let (conversation, piece) = (&link.conversation, &mut link.client.inbox.filled_mut()[..len]);
         let known = transaction.known(holder);
-        let is_start = !conversation.is_sending() && conversation.activity() == Activity::Idle;
+        let is_start = !conversation.is_sending() && conversation.activity() == ServerActivity::Idle;
         if is_start && holder.is_enforced() {
             MysqlCommands::remove_markers(&mut self.statements, piece, conversation, known);
         }
@@ -66,16 +67,16 @@ impl Transactional for Mysql {
             .commands
             .read(&mut self.statements, piece, conversation, known)?
         else {
-            return Ok(Move::Incomplete);
+            return Ok(RelayAction::Incomplete);
         };
         if is_start && let Some(longer) = self.commands.completed(piece) {
             link.client.inbox.consume(len);
             put_before(&mut link.client.inbox, &longer);
-            return Ok(Move::Early);
+            return Ok(RelayAction::Early);
         }
         self.owes_begin &= transaction.is_open() && Self::is_implicit(conversation);
         let mut handling = transaction.decide(holder, &read)?;
-        if matches!(handling, Handling::Outside(_))
+        if matches!(handling, MessageHandling::Outside(_))
             && Self::is_implicit(conversation)
             && begins_with_values(&read)
         {
@@ -84,32 +85,34 @@ impl Transactional for Mysql {
             handling = transaction.decide(holder, &read)?;
         }
         let goes = match handling {
-            Handling::Harmless => Move::Harmless,
-            Handling::Fenced { works } => Move::Fenced { works },
-            Handling::Fails { failure, ends } => {
+            MessageHandling::Harmless => RelayAction::Harmless,
+            MessageHandling::Fenced { works } => RelayAction::Fenced { works },
+            MessageHandling::Fails { failure, ends } => {
                 let len = header(piece).map(|(len, _)| len).filter(|len| *len < PAYLOAD_MAX);
-                let len = HEADER + len.ok_or(End::new(Reason::BadRequest, &*failure.text))?;
-                let repair = self.commands.note_refused(piece);
-                return Ok(Move::After(Task::Fail {
+                let len = HEADER + len.ok_or(SqlSessionEnd::new(Reason::BadRequest, &*failure.text))?;
+                let repair = self.commands.record_refused(piece);
+                return Ok(RelayAction::After(MysqlTask::Fail {
                     failure,
                     ends,
                     len,
                     repair,
                 }));
             }
-            Handling::Outside(refusal) => holder.object(refusal).map(|()| Move::Fenced { works: true })?,
-            Handling::Late => return Err(End::new(Reason::NotAllowed, TOO_LATE)),
+            MessageHandling::Outside(refusal) => holder
+                .refuse_if_enforced(refusal)
+                .map(|()| RelayAction::Fenced { works: true })?,
+            MessageHandling::Late => return Err(SqlSessionEnd::new(Reason::NotAllowed, TOO_LATE)),
         };
         if is_start {
-            let works = matches!(goes, Move::Fenced { works: true });
+            let works = matches!(goes, RelayAction::Fenced { works: true });
             if works && self.variables.has_leftovers(transaction.presented(), &read) {
-                return Ok(Move::After(Task::Clear));
+                return Ok(RelayAction::After(MysqlTask::Clear));
             }
-            self.commands.note_sent(piece, &read);
+            self.commands.record_sent(piece, &read);
             let names = transaction.known(holder).0;
-            self.variables.note_sent(&read, names);
+            self.variables.record_sent(&read, names);
             self.batches
-                .note_sent(piece, &mut self.statements, conversation, names);
+                .record_sent(piece, &mut self.statements, conversation, names);
             if !works {
                 self.batches.close();
             }
@@ -128,7 +131,7 @@ impl Transactional for Mysql {
         &mut self,
         piece: &[u8],
         conversation: &MysqlConversation,
-        known: (&Names, &Listed),
+        known: (&ReservedNames, &HarmlessStatements),
     ) -> Option<String> {
         self.commands
             .outline(&mut self.statements, piece, conversation, known)
@@ -136,21 +139,21 @@ impl Transactional for Mysql {
 
     async fn perform(
         &mut self,
-        task: Task,
-        transaction: &mut Transaction,
-        server: &mut Server<'_>,
-    ) -> Result<usize, End> {
+        task: MysqlTask,
+        transaction: &mut SqlTransaction,
+        server: &mut MysqlSideChannel<'_>,
+    ) -> Result<usize, SqlSessionEnd> {
         self.commands.confirm(server.conversation);
         match task {
-            Task::Ping => {
-                self.variables.note_failed();
+            MysqlTask::Ping => {
+                self.variables.record_failed();
                 run_or_fail(server, &[COM_PING]).await?;
             }
-            Task::Clear => {
+            MysqlTask::Clear => {
                 let statement = self.variables.clear_leftovers(transaction.presented());
                 run_or_fail(server, &self.terms.query(&statement)).await?;
             }
-            Task::Fail {
+            MysqlTask::Fail {
                 failure,
                 ends,
                 len,
@@ -158,13 +161,13 @@ impl Transactional for Mysql {
             } => {
                 if let Some(repair) = repair {
                     // It fails if the client has named no statement that exists.
-                    let _may_fail = server.ask(&packet(0, &repair), |_| false).await?;
+                    let _may_fail = server.query(&packet(0, &repair), |_| false).await?;
                 }
                 if ends {
                     run_or_fail(server, &self.terms.query(ROLLBACK)).await?;
                 }
-                server.answers.extend(error(1, &failure.text));
-                transaction.note_told();
+                server.responses.extend(error(1, &failure.text));
+                transaction.record_reported();
                 return Ok(len);
             }
         }
@@ -172,8 +175,8 @@ impl Transactional for Mysql {
     }
 
     /// An error has no status, and some errors end the transaction.
-    fn asking_status(conversation: &MysqlConversation) -> Option<Task> {
-        conversation.has_failed().then_some(Task::Ping)
+    fn status_task(conversation: &MysqlConversation) -> Option<MysqlTask> {
+        conversation.has_failed().then_some(MysqlTask::Ping)
     }
 
     fn is_implicit(conversation: &MysqlConversation) -> bool {
@@ -184,31 +187,39 @@ impl Transactional for Mysql {
         message[HEADER] == COM_CHANGE_USER
     }
 
-    async fn admit<'k>(session: &mut Session<'k, Self>, _: &Transaction) -> Result<Flight<'k>, End> {
-        let mut line = Borrowed {
+    async fn admit<'k>(
+        session: &mut SqlSession<'k, Self>,
+        _: &SqlTransaction,
+    ) -> Result<Flight<'k>, SqlSessionEnd> {
+        let mut conn = BorrowedMysqlConn {
             is_free: session.is_server_at_rest(),
             greeting: None,
             server: &mut session.link.server,
             at: session.dialect.at_server.server(),
             terms: &session.dialect.terms,
         };
-        proof::admit(&mut session.holder, &session.link.client.stream, &mut line).await
+        proof::admit(&mut session.holder, &session.link.client.stream, &mut conn).await
     }
 
-    async fn quiesce(server: &mut Server<'_>, cancelled: &Cancelled) -> Result<Rest, End> {
-        let mut rest = Rest::default();
+    async fn quiesce(
+        server: &mut MysqlSideChannel<'_>,
+        cancelled: &CancelErrors,
+    ) -> Result<QuiesceOutcome, SqlSessionEnd> {
+        let mut rest = QuiesceOutcome::default();
         while !server.is_at_rest() {
-            if server.conversation.activity() == Activity::Unfinished {
-                return Err(End::unreachable("a file can't be broken off"));
+            if server.conversation.activity() == ServerActivity::Unfinished {
+                return Err(SqlSessionEnd::unreachable("a file can't be broken off"));
             }
             let start = server.next().await?;
             rest.has_failed = server.conversation.has_failed();
             if let Some(start) = start.filter(|_| rest.has_failed)
-                && server.answers[start + HEADER..].starts_with(&INTERRUPTED)
+                && server.responses[start + HEADER..].starts_with(&INTERRUPTED)
             {
-                let sequence = server.answers[start + HEADER - 1];
-                server.answers.truncate(start);
-                server.answers.extend(error(sequence, &cancelled.otherwise.text));
+                let sequence = server.responses[start + HEADER - 1];
+                server.responses.truncate(start);
+                server
+                    .responses
+                    .extend(error(sequence, &cancelled.otherwise.text));
             }
         }
         if server.conversation.has_failed() {
@@ -217,9 +228,14 @@ impl Transactional for Mysql {
         Ok(rest)
     }
 
-    async fn roll_back(&mut self, server: &mut Server<'_>, _: Rest, lasts: bool) -> Result<bool, End> {
+    async fn roll_back(
+        &mut self,
+        server: &mut MysqlSideChannel<'_>,
+        _: QuiesceOutcome,
+        lasts: bool,
+    ) -> Result<bool, SqlSessionEnd> {
         self.commands.confirm(server.conversation);
-        self.variables.note_failed();
+        self.variables.record_failed();
         if !self.at_server.withdraw().await {
             return Ok(false);
         }
@@ -232,15 +248,15 @@ impl Transactional for Mysql {
 }
 
 /// Whether a command gives variables their values before it does anything else.
-fn begins_with_values(command: &Message) -> bool {
-    matches!(command, Message::Runs(steps) if matches!(steps.first(), Some(Step::Sets(_))))
+fn begins_with_values(command: &MessageSteps) -> bool {
+    matches!(command, MessageSteps::Runs(steps) if matches!(steps.first(), Some(SqlStep::Sets(_))))
 }
 
 /// Sends a command of the gate that has to succeed.
-async fn run_or_fail(server: &mut Server<'_>, command: &[u8]) -> Result<(), End> {
-    match &server.ask(&packet(0, command), |_| false).await?[..] {
-        [answer] if answer.get(HEADER) == Some(&OK) => Ok(()),
-        _ => Err(End::unreachable(
+async fn run_or_fail(server: &mut MysqlSideChannel<'_>, command: &[u8]) -> Result<(), SqlSessionEnd> {
+    match &server.query(&packet(0, command), |_| false).await?[..] {
+        [response] if response.get(HEADER) == Some(&OK) => Ok(()),
+        _ => Err(SqlSessionEnd::unreachable(
             "the server has refused to begin or to end a transaction",
         )),
     }

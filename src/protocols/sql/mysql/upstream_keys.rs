@@ -1,7 +1,7 @@
 //! The keys of `upstream` that the released struct has no field for.
 
 use super::MysqlServerKeys;
-use crate::config::{List, Optional, Reader, Text};
+use crate::config::{ConfigReader, List, Optional, Text};
 use crate::section;
 
 section! {
@@ -15,7 +15,7 @@ section! {
 }
 
 impl MysqlUpstreamKeys {
-    fn check(self, reader: &mut Reader) -> Option<MysqlServerKeys> {
+    fn check(self, reader: &mut ConfigReader) -> Option<MysqlServerKeys> {
         reader.added.proof_covers = self.proof_covers.unwrap_or_default();
         Some(self.keys)
     }

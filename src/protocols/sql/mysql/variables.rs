@@ -5,35 +5,35 @@
 
 use smallvec::SmallVec;
 
-use crate::wire::sql::Names;
-use crate::wire::steps::{Message, Step};
+use crate::wire::sql::ReservedNames;
+use crate::wire::steps::{MessageSteps, SqlStep};
 
 /// Those of the gate's variables that may have a value in one session.
 #[derive(Debug, Default)]
-pub(super) struct ServerVariables(Vec<Variable>);
+pub(super) struct ServerVariables(Vec<UserVariable>);
 
 /// The usual names, tokens and resources are short, and need no allocation.
-type Text = SmallVec<[u8; 16]>;
+type InlineBytes = SmallVec<[u8; 16]>;
 
 #[derive(Debug)]
-struct Variable {
-    name: Text,
+struct UserVariable {
+    name: InlineBytes,
     /// The server has this value or null. `None` if it may have any.
-    value: Option<Text>,
+    value: Option<InlineBytes>,
     /// The last command replaces another value, unless it fails.
     is_changing: bool,
 }
 
 impl ServerVariables {
     /// This command goes to the server.
-    pub fn note_sent(&mut self, command: &Message, names: &Names) {
+    pub fn record_sent(&mut self, command: &MessageSteps, names: &ReservedNames) {
         for variable in &mut self.0 {
             variable.is_changing = false;
         }
         match command {
-            Message::Runs(steps) => {
+            MessageSteps::Runs(steps) => {
                 for step in steps {
-                    if let Step::Sets(set) = step
+                    if let SqlStep::Sets(set) = step
                         && let Some(name) = set.name.text().filter(|name| names.has(name))
                     {
                         self.set(name, set.value.text());
@@ -41,22 +41,22 @@ impl ServerVariables {
                 }
             }
             // Only a rule that observes lets this pass.
-            Message::Hides(name) => self.set(name, None),
-            Message::Nothing | Message::Prepares(_) | Message::Detaches => {}
+            MessageSteps::Hides(name) => self.set(name, None),
+            MessageSteps::Nothing | MessageSteps::Prepares(_) | MessageSteps::Detaches => {}
         }
     }
 
     /// The last command may not have run.
-    pub fn note_failed(&mut self) {
+    pub fn record_failed(&mut self) {
         for variable in self.0.iter_mut().filter(|variable| variable.is_changing) {
             variable.value = None;
         }
     }
 
     /// Whether the work of this command could see a value that the present transaction has not presented.
-    pub fn has_leftovers(&self, presented: &[(Vec<u8>, Vec<u8>)], command: &Message) -> bool {
+    pub fn has_leftovers(&self, presented: &[(Vec<u8>, Vec<u8>)], command: &MessageSteps) -> bool {
         let is_left =
-            |variable: &Variable| !variable.is_among(presented) && !variable.is_replaced_by(command);
+            |variable: &UserVariable| !variable.is_among(presented) && !variable.is_replaced_by(command);
         self.0.iter().any(is_left)
     }
 
@@ -71,7 +71,7 @@ impl ServerVariables {
     }
 
     fn set(&mut self, name: &[u8], value: Option<&[u8]>) {
-        let value = value.map(Text::from_slice);
+        let value = value.map(InlineBytes::from_slice);
         match self
             .0
             .iter_mut()
@@ -84,8 +84,8 @@ impl ServerVariables {
             None => {
                 // A session has one or two, and keeps them while it is idle.
                 self.0.reserve_exact(1);
-                self.0.push(Variable {
-                    name: Text::from_slice(name),
+                self.0.push(UserVariable {
+                    name: InlineBytes::from_slice(name),
                     value,
                     is_changing: false,
                 });
@@ -94,16 +94,17 @@ impl ServerVariables {
     }
 }
 
-impl Variable {
+impl UserVariable {
     /// Whether the command sets it before it does anything else. If that fails, the server skips the rest.
-    fn is_replaced_by(&self, command: &Message) -> bool {
-        let Message::Runs(steps) = command else {
+    fn is_replaced_by(&self, command: &MessageSteps) -> bool {
+        let MessageSteps::Runs(steps) = command else {
             return false;
         };
         let is_own = |name: &[u8]| self.name.eq_ignore_ascii_case(name);
-        let is_opening = |step: &&Step| matches!(step, Step::ImplicitCommit | Step::Begin | Step::Sets(_));
+        let is_opening =
+            |step: &&SqlStep| matches!(step, SqlStep::ImplicitCommit | SqlStep::Begin | SqlStep::Sets(_));
         let mut opening = steps.iter().take_while(is_opening);
-        opening.any(|step| matches!(step, Step::Sets(set) if set.name.text().is_some_and(is_own)))
+        opening.any(|step| matches!(step, SqlStep::Sets(set) if set.name.text().is_some_and(is_own)))
     }
 
     fn is_among(&self, presented: &[(Vec<u8>, Vec<u8>)]) -> bool {

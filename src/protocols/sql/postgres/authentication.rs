@@ -9,25 +9,32 @@ use crate::base::Reason;
 use crate::clients::versions::PostgresParameters;
 use crate::clients::warnings::warn_if_peer_is_old;
 use crate::gate::Gate;
-use crate::gate::upstream::Conn;
-use crate::protocols::sql::{ClientLink, Database, End, read_server, send_server};
-use crate::wire::Malformed;
+use crate::gate::upstream::UpstreamConn;
+use crate::protocols::sql::{SqlClientConn, SqlProtocol, SqlSessionEnd, read_server, send_server};
+use crate::wire::MalformedError;
 use crate::wire::postgres::{HEADER, PostgresConversation, header, message};
 
 /// One password check.
-pub struct Authentication<'a> {
-    gate: &'a Gate<Database<Postgres>>,
-    client: &'a mut ClientLink,
-    server: &'a mut Conn,
+pub struct AuthenticationRelay<'a> {
+    gate: &'a Gate<SqlProtocol<Postgres>>,
+    client: &'a mut SqlClientConn,
+    server: &'a mut UpstreamConn,
 }
 
-impl<'a> Authentication<'a> {
-    pub fn new(gate: &'a Gate<Database<Postgres>>, client: &'a mut ClientLink, server: &'a mut Conn) -> Self {
-        Authentication { gate, client, server }
+impl<'a> AuthenticationRelay<'a> {
+    pub fn new(
+        gate: &'a Gate<SqlProtocol<Postgres>>,
+        client: &'a mut SqlClientConn,
+        server: &'a mut UpstreamConn,
+    ) -> Self {
+        AuthenticationRelay { gate, client, server }
     }
 
     /// Relays everything before the first ReadyForQuery, and returns the session's key for cancelling.
-    pub async fn run(mut self, conversation: &mut PostgresConversation) -> Result<Option<Vec<u8>>, End> {
+    pub async fn run(
+        mut self,
+        conversation: &mut PostgresConversation,
+    ) -> Result<Option<Vec<u8>>, SqlSessionEnd> {
         let (mut key, mut is_asked, mut unsent) = (None, false, Vec::new());
         let mut lacks_password = self.gate.settings.options.upstream.require_password;
         let mut parameters = PostgresParameters::default();
@@ -36,16 +43,16 @@ impl<'a> Authentication<'a> {
             // its inbox if the other branch wins.
             let (kind, body) = tokio::select! {
                 next = from_server(self.server) => next?,
-                answer = from_client(self.client), if is_asked => {
+                response = from_client(self.client), if is_asked => {
                     // A client without a password leaves here. The server logs that only after a reset.
-                    let answer = answer.inspect_err(|_| self.server.stream().forgive())?;
-                    send_server(self.server, &message(b'p', &answer)).await?;
+                    let response = response.inspect_err(|_| self.server.stream().forgive())?;
+                    send_server(self.server, &message(b'p', &response)).await?;
                     is_asked = false;
                     continue;
                 }
             };
             if kind == b'R' && std::mem::take(&mut lacks_password) && body == [0, 0, 0, SUCCESS] {
-                return Err(End::new(Reason::NotAllowed, TRUSTED));
+                return Err(SqlSessionEnd::new(Reason::NotAllowed, TRUSTED));
             }
             match (kind, &body[..]) {
                 (b'Z', _) => {
@@ -61,8 +68,8 @@ impl<'a> Authentication<'a> {
                 }
                 (b'R', [0, 0, 0, code, ..]) => is_asked = !matches!(*code, SUCCESS | SASL_FINAL),
                 (b'S', _) => {
-                    conversation.note_status(&body);
-                    parameters.note(&body);
+                    conversation.record_status(&body);
+                    parameters.record(&body);
                 }
                 (b'K', _) => key = Some(body.clone()),
                 _ => {}
@@ -72,7 +79,7 @@ impl<'a> Authentication<'a> {
                 self.client.send(&std::mem::take(&mut unsent)).await?;
             }
             if kind == b'E' {
-                return Err(End::Over);
+                return Err(SqlSessionEnd::Over);
             }
         }
     }
@@ -95,20 +102,20 @@ impl<'a> Authentication<'a> {
     }
 
     /// Offers the client SCRAM without channel binding.
-    async fn without_binding(&mut self) -> Result<(), End> {
+    async fn without_binding(&mut self) -> Result<(), SqlSessionEnd> {
         self.client
             .send(&message(b'R', &[&[0, 0, 0, SASL], SCRAM, &[0]].concat()))
             .await?;
-        let answer = from_client(self.client).await?;
+        let response = from_client(self.client).await?;
         // `y` says that the client would have used channel binding. The server refuses that, since it has
         // offered it. The client signs the flag, so the gate can't change it.
-        if answer.get(SCRAM.len() + 4) != Some(&b'y') {
-            return send_server(self.server, &message(b'p', &answer)).await;
+        if response.get(SCRAM.len() + 4) != Some(&b'y') {
+            return send_server(self.server, &message(b'p', &response)).await;
         }
         if !self.gate.settings.options.ask_for_password || self.client.stream.secured().is_none() {
             let detail = "channel binding can't work, because fencegate and the server have different certificates; \
                           connect with channel_binding=disable";
-            return Err(End::new(Reason::NotAllowed, detail));
+            return Err(SqlSessionEnd::new(Reason::NotAllowed, detail));
         }
         self.client.send(&message(b'R', &[0, 0, 0, PASSWORD])).await?;
         let password = from_client(self.client).await?;
@@ -116,7 +123,7 @@ impl<'a> Authentication<'a> {
     }
 
     /// Does SCRAM with the server in the client's place.
-    async fn prove(&mut self, password: &[u8]) -> Result<(), End> {
+    async fn prove(&mut self, password: &[u8]) -> Result<(), SqlSessionEnd> {
         let mut scram = ScramSha256::new(password, ChannelBinding::unsupported());
         let first = [
             SCRAM,
@@ -127,23 +134,29 @@ impl<'a> Authentication<'a> {
         let challenge = self.ask_server(&first).await?;
         // Hashing the password takes milliseconds, which other sessions of this core must not wait for.
         let hashed = tokio::task::spawn_blocking(move || scram.update(&challenge).map(|()| scram)).await;
-        let mut scram = hashed.map_err(End::unreachable)?.map_err(End::unreachable)?;
+        let mut scram = hashed
+            .map_err(SqlSessionEnd::unreachable)?
+            .map_err(SqlSessionEnd::unreachable)?;
         let signature = self.ask_server(scram.message()).await?;
-        scram.finish(&signature).map_err(End::unreachable)
+        scram.finish(&signature).map_err(SqlSessionEnd::unreachable)
     }
 
-    async fn ask_server(&mut self, body: &[u8]) -> Result<Vec<u8>, End> {
+    async fn ask_server(&mut self, body: &[u8]) -> Result<Vec<u8>, SqlSessionEnd> {
         send_server(self.server, &message(b'p', body)).await?;
         match from_server(self.server).await? {
             (b'R', body) if body.len() > 4 => Ok(body[4..].to_vec()),
-            (kind, body) => self.client.send(&message(kind, &body)).await.and(Err(End::Over)),
+            (kind, body) => self
+                .client
+                .send(&message(kind, &body))
+                .await
+                .and(Err(SqlSessionEnd::Over)),
         }
     }
 }
 
 /// The type and the body of the server's next message.
-pub(super) async fn from_server(server: &mut Conn) -> Result<(u8, Vec<u8>), End> {
-    let next = header(read_server(server, HEADER).await?).map_err(End::unreachable)?;
+pub(super) async fn from_server(server: &mut UpstreamConn) -> Result<(u8, Vec<u8>), SqlSessionEnd> {
+    let next = header(read_server(server, HEADER).await?).map_err(SqlSessionEnd::unreachable)?;
     let (kind, len) = next.expect("the header has come whole");
     let body = read_server(server, len).await?[HEADER..].to_vec();
     server.inbox.consume(len);
@@ -151,14 +164,15 @@ pub(super) async fn from_server(server: &mut Conn) -> Result<(u8, Vec<u8>), End>
 }
 
 /// The body of the client's answer to a request of the server.
-async fn from_client(client: &mut ClientLink) -> Result<Vec<u8>, End> {
+async fn from_client(client: &mut SqlClientConn) -> Result<Vec<u8>, SqlSessionEnd> {
     let len = match header(client.read(HEADER).await?)? {
-        Some((b'p', len @ ..=ANSWER_MAX)) => len,
-        Some((b'X', _)) => return Err(End::Over),
+        Some((b'p', len @ ..=RESPONSE_MAX)) => len,
+        Some((b'X', _)) => return Err(SqlSessionEnd::Over),
         _ => {
-            return Err(
-                Malformed("the server asked for a password, and the client sent something else").into(),
-            );
+            return Err(MalformedError(
+                "the server asked for a password, and the client sent something else",
+            )
+            .into());
         }
     };
     let body = client.read(len).await?[HEADER..].to_vec();
@@ -169,7 +183,7 @@ async fn from_client(client: &mut ClientLink) -> Result<Vec<u8>, End> {
 const TRUSTED: &str = "the server asks for no password here, and the listener has upstream.require_password; let pg_hba.conf \
     ask the gate's host for one";
 const SCRAM: &[u8] = b"SCRAM-SHA-256\0";
-const ANSWER_MAX: usize = 66_000;
+const RESPONSE_MAX: usize = 66_000;
 
 // The codes of the server's Authentication messages.
 const SUCCESS: u8 = 0;

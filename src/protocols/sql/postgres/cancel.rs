@@ -14,44 +14,45 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::base::Buf;
+use crate::base::ByteBuf;
 use crate::clients::postgres::offers_tls;
-use crate::config::{Listener, Upstream};
-use crate::gate::upstream::{self, Conn};
-use crate::net::Stream;
+use crate::config::{ListenerConfig, UpstreamConfig};
+use crate::gate::upstream::{self, UpstreamConn};
+use crate::net::NetStream;
 use crate::observe::paced;
 use crate::wire::postgres::FirstPacket;
 
 /// The way to each open session, by the packet that cancels its statement. A name may lead to several servers,
 /// and a reload may change `upstream.url`.
-static ROUTES: LazyLock<Mutex<HashMap<Packet, Route>>> = LazyLock::new(Mutex::default);
+static ROUTES: LazyLock<Mutex<HashMap<CancelPacket, CancelRoute>>> = LazyLock::new(Mutex::default);
 /// Limits the open requests whose keys belong to no session of this instance.
-static OF_STRANGERS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(STRANGERS_MAX)));
+static UNKNOWN_KEY_PERMITS: LazyLock<Arc<Semaphore>> =
+    LazyLock::new(|| Arc::new(Semaphore::new(UNKNOWN_KEYS_MAX)));
 
 /// The key of one session. While it lives, the session's client can use it too.
 pub struct CancelKey {
-    packet: Packet,
-    route: Route,
+    packet: CancelPacket,
+    route: CancelRoute,
 }
 
-type Packet = Arc<[u8]>;
+type CancelPacket = Arc<[u8]>;
 
 /// Where requests go.
 #[derive(Clone)]
-struct Route {
-    server: Arc<Upstream>,
+struct CancelRoute {
+    server: Arc<UpstreamConfig>,
     /// Each open request has a permit. A session has only one, so its requests never overlap.
     open: Arc<Semaphore>,
 }
 
 impl CancelKey {
     /// `key` is the body of the BackendKeyData that came on `conn`.
-    pub fn new(key: &[u8], conn: &Conn, listener: &Listener) -> CancelKey {
-        let packet = Packet::from(FirstPacket::cancel(key));
+    pub fn new(key: &[u8], conn: &UpstreamConn, listener: &ListenerConfig) -> CancelKey {
+        let packet = CancelPacket::from(FirstPacket::cancel(key));
         let server = conn.same_server(&listener.upstream);
-        let fits = |other: &Upstream| other.connects_like(&server);
-        let route = Route {
-            server: listener.common.find_or_add(fits, || server.clone()),
+        let fits = |other: &UpstreamConfig| other.connects_like(&server);
+        let route = CancelRoute {
+            server: listener.shared_values.find_or_add(fits, || server.clone()),
             open: Arc::new(Semaphore::new(1)),
         };
         ROUTES.lock().insert(Arc::clone(&packet), route.clone());
@@ -83,16 +84,16 @@ impl std::fmt::Debug for CancelKey {
 }
 
 /// Passes a client's request on. An unknown key goes to `upstream`: its session may be on another instance.
-pub async fn forward(packet: &[u8], upstream: &Upstream) {
+pub async fn forward(packet: &[u8], upstream: &UpstreamConfig) {
     let known = ROUTES.lock().get(packet).cloned();
-    let route = known.unwrap_or_else(|| Route {
+    let route = known.unwrap_or_else(|| CancelRoute {
         server: Arc::new(upstream.clone()),
-        open: Arc::clone(&OF_STRANGERS),
+        open: Arc::clone(&UNKNOWN_KEY_PERMITS),
     });
     route.send(packet).await;
 }
 
-impl Route {
+impl CancelRoute {
     async fn send(&self, packet: &[u8]) {
         if let Err(error) = self.try_send(packet).await {
             paced!(warn, server = %self.server, %error, "a request to cancel a statement did not reach the server");
@@ -121,8 +122,8 @@ impl Route {
 }
 
 /// Waits until the server has closed the connection. It may send an error before.
-async fn closed(mut stream: Stream) {
-    let mut waste = Buf::default();
+async fn closed(mut stream: NetStream) {
+    let mut waste = ByteBuf::default();
     while let Ok(1..) = stream.read(&mut waste).await {
         waste.clear();
         tokio::task::yield_now().await;
@@ -131,4 +132,4 @@ async fn closed(mut stream: Stream) {
 
 /// After this time the server counts as unreachable. Newer versions of pgbouncer give a request up after 10 s.
 const OPEN_MAX: Duration = Duration::from_secs(60);
-const STRANGERS_MAX: usize = 16;
+const UNKNOWN_KEYS_MAX: usize = 16;

@@ -14,24 +14,25 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use self::cancel::CancelKey;
-use self::proof::Borrowed;
+use self::proof::BorrowedPostgresConn;
 use self::set::SessionSettings;
-use self::transaction::Pooled;
+use self::transaction::PooledState;
 use self::upstream_keys::PostgresUpstreamKeys;
 use crate::base::Reason;
 use crate::config::{
-    Configured, Cover, File, Flag, ListenerKeys, Optional, OwnPassword, Reader, RuleList, Text, Upstream,
+    CheckedListener, ConfigReader, File, Flag, ListOfRules, ListenerKeys, Optional, OwnPassword,
+    ProofCoverage, Text, UpstreamConfig,
 };
-use crate::decide::proof::{Case, Finding};
+use crate::decide::proof::{OrphanedSession, ProbeFinding};
 use crate::gate::Gate;
-use crate::gate::upstream::{Conn, Guide, OwnLogin, Search};
+use crate::gate::upstream::{OwnLoginStatus, PrimarySearch, SearchHandle, UpstreamConn};
 use crate::marks::keeper::Flight;
 use crate::protocols::sql::{
-    self, ClientLink, Database, Dialect, End, Holder, Link, Reach, RuleKeys, Screened, ServerKeys, Session,
-    SessionKeys, Settings,
+    self, ClientServerLink, DatabaseDialect, KillRights, ScreenResult, SqlClientConn, SqlHolder, SqlProtocol,
+    SqlRuleKeys, SqlServerKeys, SqlSession, SqlSessionEnd, SqlSessionKeys, SqlSettings,
 };
 use crate::section;
-use crate::wire::postgres::{Pipeline, PostgresConversation};
+use crate::wire::postgres::{PostgresConversation, PostgresPipeline};
 
 /// A session with a PostgreSQL server.
 #[derive(Debug)]
@@ -41,8 +42,8 @@ pub struct Postgres {
     /// `None` if the gate can't read the session, or with `scope: transaction`.
     settings: Option<Box<SessionSettings>>,
     /// Only with `scope: transaction`. An idle session has it only if it has prepared something.
-    pooled: Option<Box<Pooled>>,
-    pipeline: Pipeline,
+    pooled: Option<Box<PooledState>>,
+    pipeline: PostgresPipeline,
 }
 
 section! {
@@ -53,18 +54,18 @@ section! {
         upstream: PostgresUpstreamKeys,
         /// The rules, in order. The first rule that matches a login takes the session. Only a listener with mode: observe
         /// may have none.
-        rules: RuleList<RuleKeys> => "[{ name: all, resource: \"pg/{database}\", token: { startup_option: fencegate.token } }]",
+        rules: ListOfRules<SqlRuleKeys> => "[{ name: all, resource: \"pg/{database}\", token: { startup_option: fencegate.token } }]",
         /// For TLS on both sides with different certificates. The server then refuses clients that prefer
         /// channel binding. With true, fencegate asks such a client for its password and logs in with it.
         ask_for_password: Flag = "true",
-        ..session: SessionKeys,
+        ..session: SqlSessionKeys,
     }
 }
 
 section! {
     /// The server.
     pub struct PostgresServerKeys = "an upstream" => PostgresServer {
-        ..server: ServerKeys,
+        ..server: SqlServerKeys,
         /// A user with which fencegate ends old sessions, and asks whether a server takes writes. For the first it
         /// needs pg_read_all_stats and pg_signal_backend. If left out, fencegate uses the connection of the new
         /// holder, which can end only sessions of the same user.
@@ -77,21 +78,21 @@ section! {
 /// The checked keys of the server.
 #[derive(Clone, Debug)]
 pub struct PostgresServer {
-    keys: ServerKeys,
+    keys: SqlServerKeys,
     username: Option<String>,
     password: Option<OwnPassword>,
-    reach: Arc<Reach>,
+    kill_rights: Arc<KillRights>,
     proof_covers: Vec<String>,
     require_password: bool,
 }
 
 impl PostgresServerKeys {
-    fn check(self, reader: &mut Reader) -> Option<PostgresServer> {
+    fn check(self, reader: &mut ConfigReader) -> Option<PostgresServer> {
         Some(PostgresServer {
             password: self.server.own_password(reader, self.password_file.as_deref()),
             keys: self.server,
             username: self.username,
-            reach: Arc::default(),
+            kill_rights: Arc::default(),
             proof_covers: Vec::new(),
             require_password: false,
         })
@@ -99,14 +100,14 @@ impl PostgresServerKeys {
 }
 
 impl Deref for PostgresServer {
-    type Target = ServerKeys;
+    type Target = SqlServerKeys;
 
-    fn deref(&self) -> &ServerKeys {
+    fn deref(&self) -> &SqlServerKeys {
         &self.keys
     }
 }
 
-impl Dialect for Postgres {
+impl DatabaseDialect for Postgres {
     const WORD: &'static str = "postgres";
     const ABOUT: &'static str = "Clients speak the protocol of PostgreSQL. Each statement is fenced.";
 
@@ -114,12 +115,15 @@ impl Dialect for Postgres {
     type Options = PostgresKeys;
     type Conversation = PostgresConversation;
 
-    fn check(reader: &mut Reader, keys: PostgresKeys) -> Option<Configured<Settings<PostgresKeys>>> {
+    fn check(
+        reader: &mut ConfigReader,
+        keys: PostgresKeys,
+    ) -> Option<CheckedListener<SqlSettings<PostgresKeys>>> {
         let shared = (&keys.listener, &*keys.upstream, &keys.session);
         sql::check(reader, shared, &keys.rules, &[b"postgresql"], keys.clone())
     }
 
-    fn search(guide: Guide, PostgresKeys { upstream, .. }: &PostgresKeys) -> Option<Search> {
+    fn search(guide: SearchHandle, PostgresKeys { upstream, .. }: &PostgresKeys) -> Option<PrimarySearch> {
         Some(role::search(
             guide,
             upstream.username.as_ref()?,
@@ -131,8 +135,8 @@ impl Dialect for Postgres {
         options.upstream.proof
     }
 
-    fn own_user(PostgresKeys { upstream, .. }: &PostgresKeys) -> Option<(&str, &Reach)> {
-        Some((upstream.username.as_deref()?, &upstream.reach))
+    fn own_user(PostgresKeys { upstream, .. }: &PostgresKeys) -> Option<(&str, &KillRights)> {
+        Some((upstream.username.as_deref()?, &upstream.kill_rights))
     }
 
     fn proof_covers(options: &PostgresKeys) -> &[String] {
@@ -141,19 +145,19 @@ impl Dialect for Postgres {
 
     async fn remote_parts(
         &self,
-        server: &mut Conn,
-        answer_len: usize,
+        server: &mut UpstreamConn,
+        response_len: usize,
         conversation: &PostgresConversation,
-    ) -> Result<Vec<String>, End> {
-        let mut line = Borrowed::after_cancel(server, answer_len, conversation.status());
-        sql::proof::parts_after_cancel::<Self>(&mut line).await
+    ) -> Result<Vec<String>, SqlSessionEnd> {
+        let mut conn = BorrowedPostgresConn::after_cancel(server, response_len, conversation.status());
+        sql::proof::parts_after_cancel::<Self>(&mut conn).await
     }
 
-    async fn prove(gate: &Gate<Database<Self>>, cases: &[Arc<Case>]) -> Vec<Finding> {
+    async fn prove(gate: &Gate<SqlProtocol<Self>>, orphans: &[Arc<OrphanedSession>]) -> Vec<ProbeFinding> {
         let (upstream, keys) = (&gate.listener.upstream, &gate.settings.options.upstream);
         let user = keys.username.as_deref().unwrap_or_default();
         let login = role::login(upstream, user, keys.password.as_ref());
-        let open = |_name: &_, server: &Upstream, database: Option<&str>| {
+        let open = |_name: &_, server: &UpstreamConfig, database: Option<&str>| {
             let mut login = login.clone();
             if let Some(database) = database {
                 login.dbname(database);
@@ -162,35 +166,35 @@ impl Dialect for Postgres {
         };
         sql::proof::prove::<Self, _, _>(
             (upstream, gate.route()),
-            cases,
-            &Cover::new(&keys.proof_covers),
+            orphans,
+            &ProofCoverage::new(&keys.proof_covers),
             open,
         )
         .await
     }
 
-    async fn try_login(gate: &Gate<Database<Self>>) -> OwnLogin {
+    async fn try_login(gate: &Gate<SqlProtocol<Self>>) -> OwnLoginStatus {
         let keys = &gate.settings.options.upstream;
         let Some(user) = &keys.username else {
-            return OwnLogin::Absent;
+            return OwnLoginStatus::Absent;
         };
         let login = role::login(&gate.listener.upstream, user, keys.password.as_ref());
         sql::proof::try_login(gate, |server| role::open(server, login)).await
     }
 
-    async fn admit_anew<'k>(session: &mut Session<'k, Self>) -> Result<Flight<'k>, End> {
-        let (mut line, holder, client) = Borrowed::of(session, None);
-        sql::proof::admit(holder, client, &mut line).await
+    async fn admit_anew<'k>(session: &mut SqlSession<'k, Self>) -> Result<Flight<'k>, SqlSessionEnd> {
+        let (mut conn, holder, client) = BorrowedPostgresConn::of(session, None);
+        sql::proof::admit(holder, client, &mut conn).await
     }
 
     async fn log_in(
-        holder: &mut Holder<'_, Self>,
-        client: ClientLink,
-    ) -> Option<(Self, Link<PostgresConversation>)> {
+        holder: &mut SqlHolder<'_, Self>,
+        client: SqlClientConn,
+    ) -> Option<(Self, ClientServerLink<PostgresConversation>)> {
         login::log_in(holder, client).await
     }
 
-    async fn relay(session: &mut Session<'_, Self>) -> End {
+    async fn relay(session: &mut SqlSession<'_, Self>) -> SqlSessionEnd {
         sql::transaction::relay(session).await
     }
 
@@ -200,15 +204,15 @@ impl Dialect for Postgres {
 
     fn screen(
         &mut self,
-        holder: &mut Holder<'_, Self>,
-        link: &Link<PostgresConversation>,
+        holder: &mut SqlHolder<'_, Self>,
+        link: &ClientServerLink<PostgresConversation>,
         len: usize,
         is_fenced: bool,
-    ) -> Result<Screened, End> {
+    ) -> Result<ScreenResult, SqlSessionEnd> {
         let piece = &link.client.inbox.filled()[..len];
         match &mut self.settings {
             Some(settings) => settings.screen(holder, &link.conversation, piece, is_fenced),
-            None => Ok(Screened::Fenced),
+            None => Ok(ScreenResult::Fenced),
         }
     }
 
@@ -218,24 +222,24 @@ impl Dialect for Postgres {
     }
 
     #[inline]
-    fn note_sent(&mut self, piece: &[u8], conversation: &PostgresConversation) {
-        self.pipeline.note_sent(piece, conversation);
+    fn record_sent(&mut self, piece: &[u8], conversation: &PostgresConversation) {
+        self.pipeline.record_sent(piece, conversation);
     }
 
     async fn handle(
         &mut self,
-        _: &mut Holder<'_, Self>,
-        _: &mut Link<PostgresConversation>,
+        _: &mut SqlHolder<'_, Self>,
+        _: &mut ClientServerLink<PostgresConversation>,
         _: usize,
-    ) -> Result<(), End> {
-        Err(End::new(
+    ) -> Result<(), SqlSessionEnd> {
+        Err(SqlSessionEnd::new(
             Reason::BadRequest,
             "all messages of PostgreSQL are for the server",
         ))
     }
 
     /// The key is secret, so another server would ignore it.
-    async fn cancel(&self, _: &Gate<Database<Self>>, _is_lost: bool) {
+    async fn cancel(&self, _: &Gate<SqlProtocol<Self>>, _is_lost: bool) {
         if let Some(key) = &self.cancel_key {
             key.cancel().await;
         }

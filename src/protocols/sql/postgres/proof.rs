@@ -9,13 +9,13 @@ use std::net::IpAddr;
 
 use super::Postgres;
 use super::authentication::from_server;
-use crate::decide::proof::Finding;
-use crate::gate::upstream::Conn;
-use crate::net::Stream;
+use crate::decide::proof::ProbeFinding;
+use crate::gate::upstream::UpstreamConn;
+use crate::net::NetStream;
 use crate::observe::paced;
-use crate::protocols::sql::proof::{Identity, POOLER, SessionQueries, SqlConnection, Unanswered};
-use crate::protocols::sql::transaction::{Trace, Transaction, put_before};
-use crate::protocols::sql::{End, Holder, Session, send_server};
+use crate::protocols::sql::proof::{POOLER, SessionQueries, SqlConnection, SqlQueryError, SqlSessionId};
+use crate::protocols::sql::transaction::{RestartLoss, SqlTransaction, put_before};
+use crate::protocols::sql::{SqlHolder, SqlSession, SqlSessionEnd, send_server};
 use crate::wire::postgres::{is_async_message, message};
 
 impl SessionQueries for Postgres {
@@ -30,12 +30,12 @@ impl SessionQueries for Postgres {
     const RIGHTS: &'static str = "set upstream.username to a user with pg_read_all_stats and pg_signal_backend, who may call \
         pg_terminate_backend. Only a superuser can end a superuser's session";
 
-    async fn identify(conn: &mut impl SqlConnection) -> Result<Identity, Unanswered> {
+    async fn identify(conn: &mut impl SqlConnection) -> Result<SqlSessionId, SqlQueryError> {
         let (run, start) = (exact(RUN), exact("backend_start"));
         let sql = format!(
             "SELECT pg_catalog.concat_ws(' ', pid, {start}, {run}, {DATABASE}) FROM {ACTIVITY}({OWN_PID})"
         );
-        let rows = conn.ask(&sql).await?;
+        let rows = conn.query(&sql).await?;
         let identity = match rows
             .first()
             .map(|row| row.splitn(4, ' ').collect::<Vec<_>>())
@@ -44,25 +44,25 @@ impl SessionQueries for Postgres {
             Some(&[pid, start, run, database]) => pid
                 .parse()
                 .ok()
-                .map(|pid| Identity::new(run.into(), pid, start.into()).in_database(database)),
+                .map(|pid| SqlSessionId::new(run.into(), pid, start.into()).in_database(database)),
             _ => None,
         };
-        let identity = identity.ok_or_else(|| Unanswered::because(NOT_LISTED))?;
+        let identity = identity.ok_or_else(|| SqlQueryError::because(NOT_LISTED))?;
         match conn.greeting().0.is_none_or(|pid| pid == identity.id) {
             true => Ok(identity),
-            false => Err(Unanswered::because(POOLER)),
+            false => Err(SqlQueryError::because(POOLER)),
         }
     }
 
-    async fn missing_rights(conn: &mut impl SqlConnection) -> Result<Vec<String>, Unanswered> {
-        conn.ask(MISSING_RIGHTS).await
+    async fn missing_rights(conn: &mut impl SqlConnection) -> Result<Vec<String>, SqlQueryError> {
+        conn.query(MISSING_RIGHTS).await
     }
 
     async fn end(
         conn: &mut impl SqlConnection,
-        _own: &Identity,
-        sessions: &[&Identity],
-    ) -> Result<Vec<Finding>, Unanswered> {
+        _own: &SqlSessionId,
+        sessions: &[&SqlSessionId],
+    ) -> Result<Vec<ProbeFinding>, SqlQueryError> {
         let (start, run) = (exact("backend_start"), exact(RUN));
         // A pooler may send each statement to another server.
         let recorded = sessions.first().map(|it| hex_digits(&it.run)).unwrap_or_default();
@@ -74,18 +74,18 @@ impl SessionQueries for Postgres {
             "SELECT pg_catalog.concat(pid, ' ', {start}) FROM {ACTIVITY}(NULL) WHERE pid {IS} ANY (ARRAY[{pids}]) \
              AND {run} {IS} '{recorded}'"
         );
-        let rows = conn.ask(&sql).await?;
+        let rows = conn.query(&sql).await?;
         // The connection's own session must be there.
         if rows.is_empty() {
-            return Err(Unanswered::because(NOT_LISTED));
+            return Err(SqlQueryError::because(NOT_LISTED));
         }
         let mut findings = Vec::new();
         for session in sessions {
             let prefix = format!("{} ", session.id);
             findings.push(match rows.iter().find_map(|row| row.strip_prefix(&prefix)) {
-                Some("") => Finding::Unprovable(HIDDEN.into()),
+                Some("") => ProbeFinding::Unprovable(HIDDEN.into()),
                 Some(start) if start == session.start => terminate(conn, session).await?,
-                Some(_) | None => Finding::Gone,
+                Some(_) | None => ProbeFinding::Gone,
             });
         }
         Ok(findings)
@@ -93,20 +93,23 @@ impl SessionQueries for Postgres {
 }
 
 /// The answer says only that the signal was sent.
-async fn terminate(conn: &mut impl SqlConnection, session: &Identity) -> Result<Finding, Unanswered> {
+async fn terminate(
+    conn: &mut impl SqlConnection,
+    session: &SqlSessionId,
+) -> Result<ProbeFinding, SqlQueryError> {
     let (pid, start) = (session.id, exact("backend_start"));
     let recorded = hex_digits(&session.start);
     let sql = format!(
         "SELECT pg_catalog.pg_terminate_backend(pid) FROM {ACTIVITY}({pid}) WHERE {start} {IS} '{recorded}'"
     );
-    match conn.ask(&sql).await {
+    match conn.query(&sql).await {
         Ok(_) => {}
-        Err(Unanswered::Error { text, .. }) => {
+        Err(SqlQueryError::Error { text, .. }) => {
             paced!(warn, pid, error = %text, "an old session could not be ended, and new holders wait for its end; end it with pg_terminate_backend, and grant pg_signal_backend to upstream.username");
         }
         Err(broken) => return Err(broken),
     }
-    Ok(Finding::Alive)
+    Ok(ProbeFinding::Alive)
 }
 
 /// A recorded time, without anything that could end a literal.
@@ -121,17 +124,17 @@ fn exact(time: &str) -> String {
 
 /// The connection of a client, while the server has nothing to do for it. The conversation doesn't learn of the
 /// gate's statements, because they leave the session as it was.
-pub(super) struct Borrowed<'a> {
-    server: &'a mut Conn,
+pub(super) struct BorrowedPostgresConn<'a> {
+    server: &'a mut UpstreamConn,
     /// So many bytes at the front of the server's inbox are for the client.
-    answer_len: usize,
+    response_len: usize,
     /// `None` if the connection is not free.
-    place: Option<Place<'a>>,
+    position: Option<SessionPosition<'a>>,
 }
 
 /// Where the session is, and so how a statement of the gate leaves no trace.
 #[derive(Clone, Copy)]
-enum Place<'a> {
+enum SessionPosition<'a> {
     /// The client has sent no statement yet. The login has named this process id.
     Login(u64),
     Outside,
@@ -143,80 +146,85 @@ enum Place<'a> {
     Refused,
 }
 
-impl<'a> Borrowed<'a> {
-    pub fn at_login(server: &'a mut Conn, pid: u64) -> Self {
-        Borrowed {
+impl<'a> BorrowedPostgresConn<'a> {
+    pub fn at_login(server: &'a mut UpstreamConn, pid: u64) -> Self {
+        BorrowedPostgresConn {
             server,
-            answer_len: 0,
-            place: Some(Place::Login(pid)),
+            response_len: 0,
+            position: Some(SessionPosition::Login(pid)),
         }
     }
 
     /// `status` is that of the last ReadyForQuery.
-    pub fn after_cancel(server: &'a mut Conn, answer_len: usize, status: u8) -> Self {
-        Borrowed {
+    pub fn after_cancel(server: &'a mut UpstreamConn, response_len: usize, status: u8) -> Self {
+        BorrowedPostgresConn {
             server,
-            answer_len,
-            place: Some(if status == b'I' {
-                Place::Outside
+            response_len,
+            position: Some(if status == b'I' {
+                SessionPosition::Outside
             } else {
-                Place::Refused
+                SessionPosition::Refused
             }),
         }
     }
 
     /// Also returns the session's holder, and the connection to its client.
     pub fn of<'k>(
-        session: &'a mut Session<'k, Postgres>,
-        transaction: Option<&'a Transaction>,
-    ) -> (Self, &'a mut Holder<'k, Postgres>, &'a Stream) {
+        session: &'a mut SqlSession<'k, Postgres>,
+        transaction: Option<&'a SqlTransaction>,
+    ) -> (Self, &'a mut SqlHolder<'k, Postgres>, &'a NetStream) {
         let is_at_rest = session.is_server_at_rest();
         let link = &mut session.link;
         let is_plain = |(name, value): &(Vec<u8>, Vec<u8>)| {
             name.iter().chain(value).all(|byte| !b"\0\"$".contains(byte))
         };
-        let place = match (link.conversation.status(), transaction.map(Transaction::trace)) {
-            (b'I', _) => Some(Place::Outside),
-            (b'T', Some((Trace::Read, _))) => Some(Place::Reading),
-            (b'T', Some((Trace::None, _))) => Some(Place::Beginning(&[])),
-            (b'T', Some((Trace::Presented, set))) if set.iter().all(is_plain) => Some(Place::Beginning(set)),
+        let position = match (
+            link.conversation.status(),
+            transaction.map(SqlTransaction::restart_loss),
+        ) {
+            (b'I', _) => Some(SessionPosition::Outside),
+            (b'T', Some((RestartLoss::Read, _))) => Some(SessionPosition::Reading),
+            (b'T', Some((RestartLoss::None, _))) => Some(SessionPosition::Beginning(&[])),
+            (b'T', Some((RestartLoss::Presented, set))) if set.iter().all(is_plain) => {
+                Some(SessionPosition::Beginning(set))
+            }
             _ => None,
         };
-        let borrowed = Borrowed {
+        let borrowed = BorrowedPostgresConn {
             server: &mut link.server,
-            answer_len: session.answer_len,
-            place: place.filter(|_| is_at_rest),
+            response_len: session.answer_len,
+            position: position.filter(|_| is_at_rest),
         };
         (borrowed, &mut session.holder, &link.client.stream)
     }
 }
 
-impl SqlConnection for Borrowed<'_> {
-    async fn ask(&mut self, sql: &str) -> Result<Vec<String>, Unanswered> {
-        let place = self
-            .place
-            .ok_or_else(|| Unanswered::because("the connection is in use"))?;
-        let batches = place.batches(sql);
-        let kept = self.server.inbox.filled()[..self.answer_len].to_vec();
+impl SqlConnection for BorrowedPostgresConn<'_> {
+    async fn query(&mut self, sql: &str) -> Result<Vec<String>, SqlQueryError> {
+        let position = self
+            .position
+            .ok_or_else(|| SqlQueryError::because("the connection is in use"))?;
+        let batches = position.batches(sql);
+        let kept = self.server.inbox.filled()[..self.response_len].to_vec();
         self.server.inbox.consume(kept.len());
-        let mut exchange = Exchange {
+        let mut reader = OwnResponseReader {
             server: self.server,
             kept,
         };
-        send_server(exchange.server, &batches.concat()).await?;
-        let answer = exchange.answer().await;
+        send_server(reader.server, &batches.concat()).await?;
+        let response = reader.read_rows().await;
         if batches.len() > 1
-            && !matches!(answer, Err(Unanswered::Broken(_)))
-            && exchange.answer().await.is_err()
+            && !matches!(response, Err(SqlQueryError::Broken(_)))
+            && reader.read_rows().await.is_err()
         {
             let why = "the session could not be restored after a statement of fencegate";
-            return Err(End::unreachable(why).into());
+            return Err(SqlSessionEnd::unreachable(why).into());
         }
-        answer
+        response
     }
 
     fn is_free(&self) -> bool {
-        self.place.is_some()
+        self.position.is_some()
     }
 
     fn address(&self) -> Option<IpAddr> {
@@ -224,27 +232,27 @@ impl SqlConnection for Borrowed<'_> {
     }
 
     fn greeting(&self) -> (Option<u64>, Option<&[u8]>) {
-        match self.place {
-            Some(Place::Login(pid)) => (Some(pid), None),
+        match self.position {
+            Some(SessionPosition::Login(pid)) => (Some(pid), None),
             _ => (None, None),
         }
     }
 }
 
-impl Place<'_> {
+impl SessionPosition<'_> {
     /// The batch with the statement, and the one that undoes what it has done to the session, even if it fails.
     fn batches(self, sql: &str) -> Vec<Vec<u8>> {
         let inside = || batch(&["SAVEPOINT fencegate_proof", FRESH, OWN_ROLE, sql]);
         let back = "ROLLBACK TO fencegate_proof";
         match self {
-            Place::Login(_) => vec![message(b'Q', format!("{OWN_ROLE}; {sql}\0").as_bytes())],
-            Place::Outside => vec![
+            SessionPosition::Login(_) => vec![message(b'Q', format!("{OWN_ROLE}; {sql}\0").as_bytes())],
+            SessionPosition::Outside => vec![
                 batch(&["BEGIN ISOLATION LEVEL READ COMMITTED", OWN_ROLE, sql]),
                 batch(&["COMMIT"]),
             ],
-            Place::Refused => vec![batch(&["ROLLBACK", "BEGIN", OWN_ROLE, sql])],
-            Place::Reading => vec![inside(), batch(&[back, "RELEASE fencegate_proof", FRESH])],
-            Place::Beginning(values) => {
+            SessionPosition::Refused => vec![batch(&["ROLLBACK", "BEGIN", OWN_ROLE, sql])],
+            SessionPosition::Reading => vec![inside(), batch(&[back, "RELEASE fencegate_proof", FRESH])],
+            SessionPosition::Beginning(values) => {
                 let set = |(name, value): &(Vec<u8>, Vec<u8>)| {
                     let (name, value) = (String::from_utf8_lossy(name), String::from_utf8_lossy(value));
                     format!("SET LOCAL \"{name}\" = $${value}$$")
@@ -277,14 +285,14 @@ fn batch(statements: &[impl AsRef<str>]) -> Vec<u8> {
 }
 
 /// Reads the answers to the gate's statements. When it is dropped, the relay gets what is for the client.
-struct Exchange<'a> {
-    server: &'a mut Conn,
+struct OwnResponseReader<'a> {
+    server: &'a mut UpstreamConn,
     kept: Vec<u8>,
 }
 
-impl Exchange<'_> {
+impl OwnResponseReader<'_> {
     /// The rows of one batch, without empty ones.
-    async fn answer(&mut self) -> Result<Vec<String>, Unanswered> {
+    async fn read_rows(&mut self) -> Result<Vec<String>, SqlQueryError> {
         let (mut rows, mut error) = (Vec::new(), None);
         loop {
             match from_server(self.server).await? {
@@ -294,7 +302,7 @@ impl Exchange<'_> {
                 (b'E', body) => {
                     let mut fields = body.split(|byte| *byte == 0);
                     let text = fields.find_map(|field| field.strip_prefix(b"M"));
-                    error = Some(Unanswered::because(String::from_utf8_lossy(
+                    error = Some(SqlQueryError::because(String::from_utf8_lossy(
                         text.unwrap_or_default(),
                     )));
                 }
@@ -305,7 +313,7 @@ impl Exchange<'_> {
     }
 }
 
-impl Drop for Exchange<'_> {
+impl Drop for OwnResponseReader<'_> {
     fn drop(&mut self) {
         put_before(&mut self.server.inbox, &self.kept);
     }

@@ -4,32 +4,34 @@ use tokio_postgres::config::ChannelBinding;
 use tokio_postgres::error::DbError;
 use tokio_postgres::{Config, Error, SimpleQueryMessage, SimpleQueryRow};
 
-use crate::clients::postgres::{self, Connection, has_class, text_of};
-use crate::config::{OwnPassword, Upstream};
-use crate::gate::upstream::{self, Guide, Member, PollError, Role, Search, Timeline, search_writable};
-use crate::protocols::sql::End;
-use crate::protocols::sql::proof::{SqlConnection, Unanswered};
+use crate::clients::postgres::{self, PostgresClientConnection, has_class, text_of};
+use crate::config::{OwnPassword, UpstreamConfig};
+use crate::gate::upstream::{
+    self, PollError, PolledServer, PostgresTimeline, PrimarySearch, SearchHandle, ServerRole, search_writable,
+};
+use crate::protocols::sql::SqlSessionEnd;
+use crate::protocols::sql::proof::{SqlConnection, SqlQueryError};
 
 /// The search for a listener's primary.
-pub(super) fn search(guide: Guide, user: &str, password: Option<&OwnPassword>) -> Search {
+pub(super) fn search(guide: SearchHandle, user: &str, password: Option<&OwnPassword>) -> PrimarySearch {
     let (all, user, password) = (
         guide.listener.upstream.clone(),
         user.to_owned(),
         password.cloned(),
     );
-    search_writable(guide, move |upstream| Server {
+    search_writable(guide, move |upstream| PostgresRolePoller {
         upstream,
         login: login(&all, &user, password.as_ref()),
     })
 }
 
 /// Logs in at one server.
-pub(super) async fn open(upstream: Upstream, login: Config) -> Result<impl SqlConnection, PollError> {
-    Server { upstream, login }.open().await
+pub(super) async fn open(upstream: UpstreamConfig, login: Config) -> Result<impl SqlConnection, PollError> {
+    PostgresRolePoller { upstream, login }.open().await
 }
 
-pub(super) fn login(upstream: &Upstream, user: &str, password: Option<&OwnPassword>) -> Config {
-    let database = upstream.url.several().map(|several| several.name);
+pub(super) fn login(upstream: &UpstreamConfig, user: &str, password: Option<&OwnPassword>) -> Config {
+    let database = upstream.url.server_list().map(|several| several.name);
     let mut login = Config::new();
     login
         .user(user)
@@ -48,69 +50,69 @@ pub(super) fn login(upstream: &Upstream, user: &str, password: Option<&OwnPasswo
     login
 }
 
-struct Server {
-    upstream: Upstream,
+struct PostgresRolePoller {
+    upstream: UpstreamConfig,
     login: Config,
 }
 
-struct Link {
-    connection: Connection,
+struct OwnPostgresConn {
+    connection: PostgresClientConnection,
     /// Some services have no timelines, or don't show them.
     shows_timeline: bool,
 }
 
-impl Member for Server {
-    type Link = Link;
-    type Answer = Role;
+impl PolledServer for PostgresRolePoller {
+    type Link = OwnPostgresConn;
+    type Answer = ServerRole;
 
-    fn is_like(&self, other: &Server) -> bool {
+    fn is_like(&self, other: &PostgresRolePoller) -> bool {
         self.upstream.connects_like(&other.upstream) && self.login == other.login
     }
 
-    async fn open(&self) -> Result<Link, PollError> {
+    async fn open(&self) -> Result<OwnPostgresConn, PollError> {
         let mut stream = upstream::connect(&self.upstream.without_tls()).await?;
         stream.forgive();
         if let Some(tls) = &self.upstream.tls {
             stream = match postgres::offers_tls(&mut stream).await? {
                 Some(true) => tls.upgrade(stream).await?,
                 Some(false) => {
-                    return Err(PollError::Refuses(
+                    return Err(PollError::Refused(
                         "upstream.tls is set, and the server does not offer TLS".into(),
                     ));
                 }
-                None => return Err(PollError::Silent("the server takes no connection".into())),
+                None => return Err(PollError::NoResponse("the server takes no connection".into())),
             };
         }
         let mut connection = postgres::log_in(&self.login, stream).await?;
         connection.ends_gracefully = true;
-        Ok(Link {
+        Ok(OwnPostgresConn {
             connection,
             shows_timeline: true,
         })
     }
 
-    async fn ask(&self, link: &mut Link) -> Result<Role, PollError> {
-        let role = link.row(ROLE).await?;
+    async fn query(&self, conn: &mut OwnPostgresConn) -> Result<ServerRole, PollError> {
+        let role = conn.row(ROLE).await?;
         let replica = match (text(role.as_ref(), 0), text(role.as_ref(), 1)) {
             (Some("t"), _) => Some("it is a standby"),
             (Some("f"), Some("t")) => Some("default_transaction_read_only is on"),
             (Some("f"), Some("f")) => None,
-            _ => return Err(PollError::Refuses("it doesn't answer like PostgreSQL".into())),
+            _ => return Err(PollError::Refused("it doesn't answer like PostgreSQL".into())),
         };
-        Ok(Role {
+        Ok(ServerRole {
             identity: text(role.as_ref(), 2).unwrap_or_default().to_owned(),
             replica,
-            timeline: link.timeline().await?,
+            timeline: conn.timeline().await?,
             is_cluster_up: None,
         })
     }
 }
 
-impl Link {
-    async fn rows(&mut self, question: &str) -> Result<impl Iterator<Item = SimpleQueryRow> + use<>, Error> {
+impl OwnPostgresConn {
+    async fn rows(&mut self, query: &str) -> Result<impl Iterator<Item = SimpleQueryRow> + use<>, Error> {
         // If the caller gives up, the answer may never come.
         self.connection.ends_gracefully = false;
-        let messages = self.connection.client.simple_query(question).await;
+        let messages = self.connection.client.simple_query(query).await;
         self.connection.ends_gracefully = true;
         Ok(messages?.into_iter().filter_map(|message| match message {
             SimpleQueryMessage::Row(row) => Some(row),
@@ -118,11 +120,11 @@ impl Link {
         }))
     }
 
-    async fn row(&mut self, question: &str) -> Result<Option<SimpleQueryRow>, Error> {
-        Ok(self.rows(question).await?.next())
+    async fn row(&mut self, query: &str) -> Result<Option<SimpleQueryRow>, Error> {
+        Ok(self.rows(query).await?.next())
     }
 
-    async fn timeline(&mut self) -> Result<Option<Timeline>, PollError> {
+    async fn timeline(&mut self) -> Result<Option<PostgresTimeline>, PollError> {
         if !self.shows_timeline {
             return Ok(None);
         }
@@ -133,7 +135,7 @@ impl Link {
         let number = text(row.as_ref(), 1).and_then(|number| number.parse().ok());
         let timeline = text(row.as_ref(), 0)
             .zip(number)
-            .map(|(system, number)| Timeline {
+            .map(|(system, number)| PostgresTimeline {
                 system: system.to_owned(),
                 number,
             });
@@ -142,11 +144,11 @@ impl Link {
     }
 }
 
-impl SqlConnection for Link {
-    async fn ask(&mut self, sql: &str) -> Result<Vec<String>, Unanswered> {
+impl SqlConnection for OwnPostgresConn {
+    async fn query(&mut self, sql: &str) -> Result<Vec<String>, SqlQueryError> {
         let rows = self.rows(sql).await.map_err(|error| match error.as_db_error() {
-            Some(said) => Unanswered::because(said.message()),
-            None => End::unreachable(error).into(),
+            Some(said) => SqlQueryError::because(said.message()),
+            None => SqlSessionEnd::unreachable(error).into(),
         })?;
         Ok(rows
             .filter_map(|row| text(Some(&row), 0).map(str::to_owned))
@@ -170,8 +172,8 @@ impl From<Error> for PollError {
         }
         // The server starts, stops, or has no free connection.
         match is_of_network || has_class(&error, &["08", "40", "53", "57"]) {
-            true => PollError::Silent(text),
-            false => PollError::Refuses(format!(
+            true => PollError::NoResponse(text),
+            false => PollError::Refused(format!(
                 "{text}; check upstream.username, upstream.password_file, the database in upstream.url, and pg_hba.conf"
             )),
         }

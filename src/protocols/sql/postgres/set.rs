@@ -9,15 +9,16 @@ use regex::bytes::Regex;
 
 use super::Postgres;
 use crate::base::Reason;
-use crate::decide::rules::database::{DatabaseRule, Label, Login, LoginField, LoginSource};
-use crate::decide::rules::{BY_LOCK, FieldValue, Missing, Sent};
+use crate::decide::rules::database::{DatabaseLogin, DatabaseRule, LoginField, LoginLabel, LoginSource};
+use crate::decide::rules::{BY_LOCK, MissingTokenPolicy, RawFieldValue, RawToken};
 use crate::gate::admission::Refusal;
-use crate::protocols::sql::{End, Holder, Screened, SessionNames, not_read, shown};
-use crate::wire::conversation::{Activity, Conversation};
+use crate::protocols::sql::{ScreenResult, SessionNames, SqlHolder, SqlSessionEnd, not_read, shown};
+use crate::wire::conversation::{ServerActivity, SqlConversation};
 use crate::wire::postgres::{
-    Assignment, Effect, PostgresConversation, PostgresMessages, PostgresStatements, Value, Way,
+    AssignedValue, AssignmentKind, MessageEffect, PostgresConversation, PostgresMessages, PostgresStatements,
+    SettingAssignment,
 };
-use crate::wire::steps::Listed;
+use crate::wire::steps::HarmlessStatements;
 
 /// What one session can set.
 #[derive(Debug)]
@@ -25,11 +26,11 @@ pub struct SessionSettings {
     names: SessionNames,
     statements: PostgresStatements,
     /// The first login, to whose settings `RESET` returns.
-    defaults: Arc<Login>,
+    defaults: Arc<DatabaseLogin>,
 }
 
 impl SessionSettings {
-    pub fn new(holder: &mut Holder<'_, Postgres>) -> SessionSettings {
+    pub fn new(holder: &mut SqlHolder<'_, Postgres>) -> SessionSettings {
         SessionSettings {
             names: SessionNames::new(holder, RESERVED),
             statements: PostgresStatements::default(),
@@ -37,46 +38,46 @@ impl SessionSettings {
         }
     }
 
-    /// See [`crate::protocols::sql::Dialect::screen`].
+    /// See [`crate::protocols::sql::DatabaseDialect::screen`].
     pub fn screen(
         &mut self,
-        holder: &mut Holder<'_, Postgres>,
+        holder: &mut SqlHolder<'_, Postgres>,
         conversation: &PostgresConversation,
         piece: &[u8],
         is_fenced: bool,
-    ) -> Result<Screened, End> {
+    ) -> Result<ScreenResult, SqlSessionEnd> {
         if holder.is_foreign() && !conversation.is_sending() && asks_to_write(piece) {
-            holder.object(Refusal::new(Reason::WrongLock, ASKS_TO_WRITE))?;
+            holder.refuse_if_enforced(Refusal::new(Reason::WrongLock, ASKS_TO_WRITE))?;
         }
         let mut reading = match self.statements.read(piece, conversation, self.names.of(holder)) {
             Ok(Some(reading)) => reading,
-            Ok(None) => return Ok(Screened::Incomplete),
+            Ok(None) => return Ok(ScreenResult::Incomplete),
             Err(malformed) => {
-                holder.object(Refusal::new(Reason::BadRequest, malformed.0))?;
-                return Ok(Screened::Fenced);
+                holder.refuse_if_enforced(Refusal::new(Reason::BadRequest, malformed.0))?;
+                return Ok(ScreenResult::Fenced);
             }
         };
         if !reading.assignments.is_empty() {
             let is_busy = match conversation.activity() {
-                Activity::Idle => is_fenced,
-                Activity::Working | Activity::Closing => true,
-                Activity::Unfinished => false,
+                ServerActivity::Idle => is_fenced,
+                ServerActivity::Working | ServerActivity::Closing => true,
+                ServerActivity::Unfinished => false,
             };
             // Only the first piece of a message can be read again.
             if is_busy && !conversation.is_sending() {
-                return Ok(Screened::Early);
+                return Ok(ScreenResult::Early);
             }
             if self.assign(holder, &reading.assignments, conversation, is_fenced)? {
-                reading.effect = Effect::Any;
+                reading.effect = MessageEffect::Any;
             }
         }
-        if reading.effect == Effect::Any && !is_fenced && !conversation.is_sending() {
+        if reading.effect == MessageEffect::Any && !is_fenced && !conversation.is_sending() {
             check_has_token(holder, conversation, piece)?;
         }
         Ok(match reading.effect {
-            Effect::Any => Screened::Fenced,
-            Effect::None => Screened::Harmless,
-            Effect::AsBefore => Screened::AsBefore,
+            MessageEffect::Any => ScreenResult::Fenced,
+            MessageEffect::None => ScreenResult::Harmless,
+            MessageEffect::AsBefore => ScreenResult::AsBefore,
         })
     }
 
@@ -86,26 +87,31 @@ impl SessionSettings {
     /// the last resource must not raise its mark.
     fn assign(
         &self,
-        holder: &mut Holder<'_, Postgres>,
-        assignments: &[Assignment],
+        holder: &mut SqlHolder<'_, Postgres>,
+        assignments: &[SettingAssignment],
         conversation: &PostgresConversation,
         is_fenced: bool,
-    ) -> Result<bool, End> {
-        for set in assignments.iter().filter(|set| set.value != Value::Default) {
-            holder.note_assignment(&set.name);
+    ) -> Result<bool, SqlSessionEnd> {
+        for set in assignments
+            .iter()
+            .filter(|set| set.value != AssignedValue::Default)
+        {
+            holder.record_assignment(&set.name);
         }
         let (mut login, mut sets_token) = (holder.login().clone(), false);
-        let (leading, others): (Vec<_>, Vec<_>) = assignments.iter().partition(|set| set.way == Way::Leading);
+        let (leading, others): (Vec<_>, Vec<_>) = assignments
+            .iter()
+            .partition(|set| set.way == AssignmentKind::Leading);
         for assignment in leading {
             match self.change(&mut login, holder.rule(), assignment) {
                 Ok(is_token) => sets_token |= is_token,
-                Err(refusal) => holder.object(refusal)?,
+                Err(refusal) => holder.refuse_if_enforced(refusal)?,
             }
         }
         if let Some(detail) =
-            obstacle(holder, conversation, is_fenced).filter(|_| holder.would_change(&login))
+            why_cannot_change(holder, conversation, is_fenced).filter(|_| holder.would_change(&login))
         {
-            holder.object(Refusal::new(Reason::NotAllowed, detail))?;
+            holder.refuse_if_enforced(Refusal::new(Reason::NotAllowed, detail))?;
         }
         if !is_fenced {
             holder.change_login(login);
@@ -115,29 +121,35 @@ impl SessionSettings {
         }
         let lacks_more = || {
             holder
-                .look()
+                .check_tokens()
                 .is_some_and(|refusal| refusal.reason == Reason::MissingToken)
         };
         Ok(!others.is_empty() || sets_token && !lacks_more())
     }
 
     /// Refuses an assignment that can't take effect, unless it would leave everything as it is.
-    fn check_is_needless(&self, holder: &Holder<'_, Postgres>, assignment: &Assignment) -> Result<(), End> {
+    fn check_is_needless(
+        &self,
+        holder: &SqlHolder<'_, Postgres>,
+        assignment: &SettingAssignment,
+    ) -> Result<(), SqlSessionEnd> {
         let mut login = holder.login().clone();
         match self.change(&mut login, holder.rule(), assignment) {
             // Other sessions would get this token, and the gate would never see it.
-            Ok(true) if assignment.way == Way::Stored => {}
+            Ok(true) if assignment.way == AssignmentKind::Stored => {}
             Ok(_) if !holder.would_change(&login) => return Ok(()),
-            Err(refusal) if assignment.way != Way::Function && refusal.reason == Reason::NotAllowed => {
-                return holder.object(refusal);
+            Err(refusal)
+                if assignment.way != AssignmentKind::Function && refusal.reason == Reason::NotAllowed =>
+            {
+                return holder.refuse_if_enforced(refusal);
             }
             Ok(_) | Err(_) => {}
         }
         let subject = match assignment.way {
-            Way::Stored => "ALTER ... SET",
-            Way::Function => "set_config or pg_settings",
-            Way::Local => "SET LOCAL",
-            Way::Leading | Way::Later => {
+            AssignmentKind::Stored => "ALTER ... SET",
+            AssignmentKind::Function => "set_config or pg_settings",
+            AssignmentKind::Local => "SET LOCAL",
+            AssignmentKind::Leading | AssignmentKind::Later => {
                 "a SET behind another statement, behind 8 KiB of text, or in EXECUTE"
             }
         };
@@ -145,17 +157,17 @@ impl SessionSettings {
             "{} can't be set by {subject}; send a plain SET as a query of its own, outside a transaction",
             shown(&assignment.name),
         );
-        holder.object(Refusal::new(Reason::NotAllowed, detail))
+        holder.refuse_if_enforced(Refusal::new(Reason::NotAllowed, detail))
     }
 
     /// Puts a value into a login. True if it is a new token.
     fn change(
         &self,
-        login: &mut Login,
+        login: &mut DatabaseLogin,
         rule: Option<&DatabaseRule>,
-        set: &Assignment,
+        set: &SettingAssignment,
     ) -> Result<bool, Refusal> {
-        if let Some(label) = Label::under(rule, &set.name) {
+        if let Some(label) = LoginLabel::under_rule(rule, &set.name) {
             return self.change_label(login, rule, label, set);
         }
         let is_same = |other: &[u8]| other.eq_ignore_ascii_case(&set.name);
@@ -173,7 +185,7 @@ impl SessionSettings {
             return Err(not_read(rule, &set.name));
         }
         let (values, renewed) = match &set.value {
-            Value::Default => (
+            AssignedValue::Default => (
                 self.defaults
                     .settings
                     .iter()
@@ -182,26 +194,28 @@ impl SessionSettings {
                     .collect(),
                 None,
             ),
-            Value::Text(text) if is_usual && !readers.iter().any(|source| has_match(source, text)) => {
+            AssignedValue::Text(text)
+                if is_usual && !readers.iter().any(|source| has_match(source, text)) =>
+            {
                 (vec![(set.name.clone(), text.clone())], Some(text.clone()))
             }
             // A label without a token, such as a new `application_name`, presents nothing.
-            Value::Text(text)
+            AssignedValue::Text(text)
                 if readers
                     .iter()
                     .all(|source| source.pattern.is_some() && !has_match(source, text)) =>
             {
                 return Ok(false);
             }
-            Value::Text(text) if str::from_utf8(text).is_ok() => {
+            AssignedValue::Text(text) if str::from_utf8(text).is_ok() => {
                 (vec![(set.name.clone(), text.clone())], None)
             }
-            Value::Text(_) | Value::Unknown => return Err(unreadable(set, "34")),
+            AssignedValue::Text(_) | AssignedValue::Unknown => return Err(unreadable(set, "34")),
         };
-        let is_token =
-            set.value != Value::Default && (is_usual || fences.iter().any(|fence| reads(&fence.token)));
-        let has_only_list = login.said(Label::Tokens, rule) != FieldValue::Nothing
-            && login.said(Label::Lock, rule) == FieldValue::Nothing;
+        let is_token = set.value != AssignedValue::Default
+            && (is_usual || fences.iter().any(|fence| reads(&fence.token)));
+        let has_only_list = login.label_value(LoginLabel::Tokens, rule) != RawFieldValue::Nothing
+            && login.label_value(LoginLabel::Lock, rule) == RawFieldValue::Nothing;
         // The list would still count in its place.
         if is_token && has_only_list && values.iter().any(|(_, text)| text != BY_LOCK.as_bytes()) {
             let detail =
@@ -219,43 +233,48 @@ impl SessionSettings {
     /// [`SessionSettings::change`] for a lock's name, a list of tokens or a holder.
     fn change_label(
         &self,
-        login: &mut Login,
+        login: &mut DatabaseLogin,
         rule: Option<&DatabaseRule>,
-        label: Label,
-        set: &Assignment,
+        label: LoginLabel,
+        set: &SettingAssignment,
     ) -> Result<bool, Refusal> {
-        let is_same = |(name, _): &(Vec<u8>, _)| Label::under(rule, name) == Some(label);
+        let is_same = |(name, _): &(Vec<u8>, _)| LoginLabel::under_rule(rule, name) == Some(label);
         let values = match (&set.value, label) {
-            (Value::Default, _) => self
+            (AssignedValue::Default, _) => self
                 .defaults
                 .settings
                 .iter()
                 .filter(|old| is_same(old))
                 .cloned()
                 .collect(),
-            (Value::Text(text), _) => vec![(set.name.clone(), text.clone())],
-            (Value::Unknown, Label::Holder) => Vec::new(),
-            (Value::Unknown, Label::Lock) => return Err(unreadable(set, "jobs/nightly")),
-            (Value::Unknown, Label::Tokens) => return Err(unreadable(set, "jobs/a=34,jobs/b=7")),
+            (AssignedValue::Text(text), _) => vec![(set.name.clone(), text.clone())],
+            (AssignedValue::Unknown, LoginLabel::Holder) => Vec::new(),
+            (AssignedValue::Unknown, LoginLabel::Lock) => return Err(unreadable(set, "jobs/nightly")),
+            (AssignedValue::Unknown, LoginLabel::Tokens) => {
+                return Err(unreadable(set, "jobs/a=34,jobs/b=7"));
+            }
         };
         login.settings.retain(|old| !is_same(old));
         login.settings.extend(values);
-        Ok(label == Label::Tokens && set.value != Value::Default)
+        Ok(label == LoginLabel::Tokens && set.value != AssignedValue::Default)
     }
 }
 
 /// Refuses a statement that comes before the session's token, and names it: a driver may have sent it by itself.
 fn check_has_token(
-    holder: &Holder<'_, Postgres>,
+    holder: &SqlHolder<'_, Postgres>,
     conversation: &PostgresConversation,
     piece: &[u8],
-) -> Result<(), End> {
+) -> Result<(), SqlSessionEnd> {
     if !holder.has_token()
-        && holder.rule().is_some_and(|rule| rule.missing == Missing::Deny)
+        && holder
+            .rule()
+            .is_some_and(|rule| rule.missing == MissingTokenPolicy::Deny)
         && let Some(mut refusal) = holder
-            .look()
+            .check_tokens()
             .filter(|refusal| refusal.reason == Reason::MissingToken)
-        && let Some(outline) = PostgresMessages::default().outline(piece, conversation, &Listed::default())
+        && let Some(outline) =
+            PostgresMessages::default().outline(piece, conversation, &HarmlessStatements::default())
     {
         refusal.detail += &format!("; refused: {outline}");
         return Err(refusal.into());
@@ -276,7 +295,7 @@ fn asks_to_write(message: &[u8]) -> bool {
 const ASKS_TO_WRITE: &str = "the session doesn't hold the lock of its resource, so it may only read; take that lock, or leave \
     out READ WRITE";
 
-fn unreadable(set: &Assignment, example: &str) -> Refusal {
+fn unreadable(set: &SettingAssignment, example: &str) -> Refusal {
     let name = shown(&set.name);
     let detail =
         format!("the value of {name} must be one short string in UTF-8, as in SET {name} = '{example}'");
@@ -284,8 +303,8 @@ fn unreadable(set: &Assignment, example: &str) -> Refusal {
 }
 
 /// Why the session's tokens and resources can't change now.
-fn obstacle(
-    holder: &Holder<'_, Postgres>,
+fn why_cannot_change(
+    holder: &SqlHolder<'_, Postgres>,
     conversation: &PostgresConversation,
     is_fenced: bool,
 ) -> Option<&'static str> {
@@ -306,7 +325,7 @@ fn obstacle(
 /// Whether the source has a pattern, and this finds something in the text.
 fn has_match(source: &LoginSource, text: &[u8]) -> bool {
     let pattern = source.pattern.as_ref();
-    pattern.is_some_and(|pattern| pattern.take(text.into()) != Sent::Nothing)
+    pattern.is_some_and(|pattern| pattern.find_in(text.into()) != RawToken::Nothing)
 }
 
 /// The usual name of the token.

@@ -6,51 +6,52 @@
 use memchr::memmem;
 
 use super::Postgres;
-use super::proof::Borrowed;
+use super::proof::BorrowedPostgresConn;
 use super::set::RESERVED;
 use crate::base::Reason;
 use crate::marks::keeper::Flight;
 use crate::protocols::sql::transaction::{
-    Aside, Cancelled, Failure, Handling, Move, Rest, Transaction, Transactional,
+    CancelErrors, MessageHandling, QuiesceOutcome, RelayAction, SideChannel, SqlTransaction,
+    TransactionDialect, TransactionRefusal,
 };
-use crate::protocols::sql::{End, Holder, Link, Session, proof};
-use crate::wire::conversation::{Activity, Conversation};
+use crate::protocols::sql::{ClientServerLink, SqlHolder, SqlSession, SqlSessionEnd, proof};
+use crate::wire::conversation::{ServerActivity, SqlConversation};
 use crate::wire::postgres::{
     HEADER, PostgresConversation, PostgresMessages, error, header, is_async_message, message,
 };
-use crate::wire::sql::Names;
-use crate::wire::steps::Listed;
+use crate::wire::sql::ReservedNames;
+use crate::wire::steps::HarmlessStatements;
 
-type Server<'a> = Aside<'a, PostgresConversation>;
+type PostgresSideChannel<'a> = SideChannel<'a, PostgresConversation>;
 
 /// What a session remembers between its messages.
 #[derive(Debug, Default)]
-pub struct Pooled {
+pub struct PooledState {
     messages: PostgresMessages,
     /// The client has got an error that the server knows nothing of, and has sent no Sync since.
     is_skipping: bool,
 }
 
-impl Pooled {
+impl PooledState {
     pub(super) fn is_empty(&self) -> bool {
         self.messages.is_empty() && !self.is_skipping
     }
 }
 
 impl Postgres {
-    fn pooled(&mut self) -> &mut Pooled {
+    fn pooled(&mut self) -> &mut PooledState {
         self.pooled.get_or_insert_default()
     }
 }
 
-/// See [`Transactional::Task`].
+/// See [`TransactionDialect::Task`].
 #[derive(Debug)]
-pub(crate) enum Task {
+pub(crate) enum PostgresTask {
     /// Answers a Sync that ends nothing. The server's answer would belong to no batch.
     Ready,
     /// Answers the message of this type and length with an error. With `ends`, the transaction is over after that.
     Fail {
-        failure: Failure,
+        failure: TransactionRefusal,
         ends: bool,
         kind: u8,
         len: usize,
@@ -59,29 +60,29 @@ pub(crate) enum Task {
     Refresh,
 }
 
-impl Transactional for Postgres {
+impl TransactionDialect for Postgres {
     const TOKEN: &'static str = RESERVED;
-    const CURE: &'static str = "right after BEGIN, and before other work in the same query, send SET LOCAL, or a \
+    const HINT: &'static str = "right after BEGIN, and before other work in the same query, send SET LOCAL, or a \
         SELECT with nothing but set_config(NAME, VALUE, true), where each value is a string or a parameter";
     const PREPARING_READS: bool = true;
     const CHAINS_UNASKED: bool = false;
     const ADMITS_AT_REST: bool = false;
 
-    type Task = Task;
+    type Task = PostgresTask;
 
-    fn next_move(
+    fn next_action(
         &mut self,
-        transaction: &mut Transaction,
-        holder: &mut Holder<'_, Self>,
-        link: &mut Link<PostgresConversation>,
+        transaction: &mut SqlTransaction,
+        holder: &mut SqlHolder<'_, Self>,
+        link: &mut ClientServerLink<PostgresConversation>,
         len: usize,
-    ) -> Result<Move<Task>, End> {
+    ) -> Result<RelayAction<PostgresTask>, SqlSessionEnd> {
         if holder.is_enforced() && !link.conversation.is_sending() {
             let piece = &mut link.client.inbox.filled_mut()[..len];
             PostgresMessages::remove_markers(piece, &link.conversation, transaction.known(holder));
         }
         let (conversation, piece) = (&link.conversation, &link.client.inbox.filled()[..len]);
-        let Pooled {
+        let PooledState {
             messages,
             is_skipping,
         } = self.pooled();
@@ -92,7 +93,7 @@ impl Transactional for Postgres {
         };
         let (kind, len) = start.unwrap_or_default();
         let fail = |failure, ends| {
-            Move::After(Task::Fail {
+            RelayAction::After(PostgresTask::Fail {
                 failure,
                 ends,
                 kind,
@@ -101,31 +102,35 @@ impl Transactional for Postgres {
         };
         if start.is_some() {
             match kind {
-                _ if conversation.must_wait(kind) => return Ok(Move::Early),
-                b'S' if *is_skipping => return Ok(Move::After(Task::Ready)),
-                _ if *is_skipping => return Ok(Move::Skipped(len)),
+                _ if conversation.must_wait(kind) => return Ok(RelayAction::Early),
+                b'S' if *is_skipping => return Ok(RelayAction::After(PostgresTask::Ready)),
+                _ if *is_skipping => return Ok(RelayAction::Skipped(len)),
                 _ if let Some(failure) = transaction.owed() => return Ok(fail(failure.clone(), false)),
-                b'S' if conversation.activity() == Activity::Idle => return Ok(Move::After(Task::Ready)),
+                b'S' if conversation.activity() == ServerActivity::Idle => {
+                    return Ok(RelayAction::After(PostgresTask::Ready));
+                }
                 // The server would skip it.
                 b'P' if conversation.is_skipping() => {
-                    return Ok(Move::Skipped(len));
+                    return Ok(RelayAction::Skipped(len));
                 }
-                b'P' if messages.is_full(conversation) => return Ok(Move::Early),
+                b'P' if messages.is_full(conversation) => return Ok(RelayAction::Early),
                 _ => {}
             }
         }
         let Some(read) = messages.read(piece, conversation, transaction.known(holder))? else {
-            return Ok(Move::Incomplete);
+            return Ok(RelayAction::Incomplete);
         };
         let goes = match transaction.decide(holder, &read)? {
-            Handling::Harmless => Move::Harmless,
-            Handling::Fenced { works } => Move::Fenced { works },
-            Handling::Fails { failure, ends } => return Ok(fail(failure, ends)),
-            Handling::Outside(refusal) => holder.object(refusal).map(|()| Move::Fenced { works: true })?,
-            Handling::Late => return Ok(Move::After(Task::Refresh)),
+            MessageHandling::Harmless => RelayAction::Harmless,
+            MessageHandling::Fenced { works } => RelayAction::Fenced { works },
+            MessageHandling::Fails { failure, ends } => return Ok(fail(failure, ends)),
+            MessageHandling::Outside(refusal) => holder
+                .refuse_if_enforced(refusal)
+                .map(|()| RelayAction::Fenced { works: true })?,
+            MessageHandling::Late => return Ok(RelayAction::After(PostgresTask::Refresh)),
         };
         if start.is_some() {
-            messages.note_sent(piece, &read);
+            messages.record_sent(piece, &read);
         }
         Ok(goes)
     }
@@ -134,18 +139,18 @@ impl Transactional for Postgres {
         &mut self,
         piece: &[u8],
         conversation: &PostgresConversation,
-        (_, more): (&Names, &Listed),
+        (_, more): (&ReservedNames, &HarmlessStatements),
     ) -> Option<String> {
         self.pooled().messages.outline(piece, conversation, more)
     }
 
     async fn perform(
         &mut self,
-        task: Task,
-        transaction: &mut Transaction,
-        server: &mut Server<'_>,
-    ) -> Result<usize, End> {
-        let Pooled {
+        task: PostgresTask,
+        transaction: &mut SqlTransaction,
+        server: &mut PostgresSideChannel<'_>,
+    ) -> Result<usize, SqlSessionEnd> {
+        let PooledState {
             messages,
             is_skipping,
         } = self.pooled();
@@ -154,40 +159,40 @@ impl Transactional for Postgres {
         *is_skipping = rest.has_failed;
         let (answered, is_ready) = match task {
             // The client has got an error of the server, which skips this message.
-            Task::Fail { .. } | Task::Refresh if rest.has_failed => (0, false),
-            Task::Ready => (HEADER, true),
-            Task::Fail {
+            PostgresTask::Fail { .. } | PostgresTask::Refresh if rest.has_failed => (0, false),
+            PostgresTask::Ready => (HEADER, true),
+            PostgresTask::Fail {
                 failure,
                 ends,
                 kind,
                 len,
             } => {
                 if ends {
-                    server.ask(&query("ROLLBACK"), is_async_message).await?;
+                    server.query(&query("ROLLBACK"), is_async_message).await?;
                 }
-                server.answers.extend(error(failure.reason, &failure.text));
-                transaction.note_told();
+                server.responses.extend(error(failure.reason, &failure.text));
+                transaction.record_reported();
                 *is_skipping = !matches!(kind, b'Q' | b'F' | b'S');
                 (len, !*is_skipping)
             }
-            Task::Refresh => {
+            PostgresTask::Refresh => {
                 let refreshed = refresh(server, transaction.can_begin_again()).await;
                 messages.confirm(server.conversation);
                 refreshed?;
-                transaction.note_no_snapshot();
+                transaction.record_no_snapshot();
                 (0, false)
             }
         };
         if is_ready {
             *is_skipping = false;
             server
-                .answers
+                .responses
                 .extend(message(b'Z', &[server.conversation.status()]));
         }
         Ok(answered)
     }
 
-    fn asking_status(_: &PostgresConversation) -> Option<Task> {
+    fn status_task(_: &PostgresConversation) -> Option<PostgresTask> {
         None
     }
 
@@ -200,23 +205,31 @@ impl Transactional for Postgres {
     }
 
     async fn admit<'k>(
-        session: &mut Session<'k, Self>,
-        transaction: &Transaction,
-    ) -> Result<Flight<'k>, End> {
-        let (mut line, holder, client) = Borrowed::of(session, Some(transaction));
-        proof::admit(holder, client, &mut line).await
+        session: &mut SqlSession<'k, Self>,
+        transaction: &SqlTransaction,
+    ) -> Result<Flight<'k>, SqlSessionEnd> {
+        let (mut conn, holder, client) = BorrowedPostgresConn::of(session, Some(transaction));
+        proof::admit(holder, client, &mut conn).await
     }
 
-    async fn check_new_cases(session: &mut Session<'_, Self>) -> Result<(), End> {
-        let (mut line, holder, _) = Borrowed::of(session, None);
-        proof::check_new_cases(holder, &mut line).await
+    async fn check_new_orphans(session: &mut SqlSession<'_, Self>) -> Result<(), SqlSessionEnd> {
+        let (mut conn, holder, _) = BorrowedPostgresConn::of(session, None);
+        proof::check_new_orphans(holder, &mut conn).await
     }
 
-    async fn quiesce(server: &mut Server<'_>, cancelled: &Cancelled) -> Result<Rest, End> {
+    async fn quiesce(
+        server: &mut PostgresSideChannel<'_>,
+        cancelled: &CancelErrors,
+    ) -> Result<QuiesceOutcome, SqlSessionEnd> {
         finish_batch(server, Some(cancelled)).await
     }
 
-    async fn roll_back(&mut self, server: &mut Server<'_>, rest: Rest, lasts: bool) -> Result<bool, End> {
+    async fn roll_back(
+        &mut self,
+        server: &mut PostgresSideChannel<'_>,
+        rest: QuiesceOutcome,
+        lasts: bool,
+    ) -> Result<bool, SqlSessionEnd> {
         self.pooled().messages.forget_portal();
         self.pooled().is_skipping |= rest.has_failed && rest.is_broken_off;
         if lasts {
@@ -226,7 +239,7 @@ impl Transactional for Postgres {
                 ""
             };
             let failing = query(&format!("{end}BEGIN; RELEASE SAVEPOINT {MISSING}"));
-            server.ask(&failing, is_async_message).await?;
+            server.query(&failing, is_async_message).await?;
         }
         Ok(server.conversation.status() == if lasts { b'E' } else { b'I' })
     }
@@ -234,8 +247,11 @@ impl Transactional for Postgres {
 
 /// Reads the answers to all that the server has got, and ends a batch that the client has left open. With
 /// `cancelled`, such a batch fails, because its Sync could commit.
-async fn finish_batch(server: &mut Server<'_>, cancelled: Option<&Cancelled>) -> Result<Rest, End> {
-    let mut rest = Rest {
+async fn finish_batch(
+    server: &mut PostgresSideChannel<'_>,
+    cancelled: Option<&CancelErrors>,
+) -> Result<QuiesceOutcome, SqlSessionEnd> {
+    let mut rest = QuiesceOutcome {
         has_failed: server.conversation.has_failed(),
         is_broken_off: false,
     };
@@ -243,12 +259,13 @@ async fn finish_batch(server: &mut Server<'_>, cancelled: Option<&Cancelled>) ->
     let mut replaced = None;
     while !server.is_at_rest() {
         let conversation = &*server.conversation;
-        if conversation.activity() == Activity::Closing || conversation.is_uncounted() {
-            return Err(End::unreachable(
+        if conversation.activity() == ServerActivity::Closing || conversation.is_uncounted() {
+            return Err(SqlSessionEnd::unreachable(
                 "fencegate can't tell when the server has finished",
             ));
         }
-        if conversation.activity() == Activity::Unfinished && (!has_interrupted || conversation.is_copying())
+        if conversation.activity() == ServerActivity::Unfinished
+            && (!has_interrupted || conversation.is_copying())
         {
             let mut messages = match cancelled {
                 _ if conversation.is_copying() => message(b'f', format!("{MISSING}\0").as_bytes()),
@@ -265,61 +282,61 @@ async fn finish_batch(server: &mut Server<'_>, cancelled: Option<&Cancelled>) ->
         let Some(start) = server.next().await? else {
             continue;
         };
-        let answer = &server.answers[start..];
-        let has = |part: &str| memmem::find(answer, part.as_bytes()).is_some();
-        match (answer[0], cancelled) {
-            (b'Z', _) if rest.is_broken_off => server.answers.truncate(start),
-            (b'E', _) if has("\0C34000\0") && has(MISSING) => server.answers.truncate(start),
-            (b'E', Some(Cancelled { otherwise, .. })) if has("\0C57014\0") => {
-                server.answers.truncate(start);
-                server.answers.extend(error(otherwise.reason, &otherwise.text));
-                replaced = Some(start..server.answers.len());
+        let response = &server.responses[start..];
+        let has = |part: &str| memmem::find(response, part.as_bytes()).is_some();
+        match (response[0], cancelled) {
+            (b'Z', _) if rest.is_broken_off => server.responses.truncate(start),
+            (b'E', _) if has("\0C34000\0") && has(MISSING) => server.responses.truncate(start),
+            (b'E', Some(CancelErrors { otherwise, .. })) if has("\0C57014\0") => {
+                server.responses.truncate(start);
+                server.responses.extend(error(otherwise.reason, &otherwise.text));
+                replaced = Some(start..server.responses.len());
                 rest.has_failed = true;
             }
             (kind, _) => rest.has_failed |= kind == b'E',
         }
     }
-    if let (Some(place), Some(Cancelled { if_aborted, .. })) = (replaced, cancelled)
+    if let (Some(place), Some(CancelErrors { if_aborted, .. })) = (replaced, cancelled)
         && server.conversation.is_aborted()
     {
         server
-            .answers
+            .responses
             .splice(place, error(if_aborted.reason, &if_aborted.text));
     }
     Ok(rest)
 }
 
 /// Under `READ COMMITTED`, each statement has its own snapshot. Otherwise the transaction has to begin again.
-async fn refresh(server: &mut Server<'_>, can_begin_again: bool) -> Result<(), End> {
+async fn refresh(server: &mut PostgresSideChannel<'_>, can_begin_again: bool) -> Result<(), SqlSessionEnd> {
     // A transaction that has failed runs nothing, and the server says that.
     if server.conversation.status() != b'T' {
         return match server.conversation.in_transaction() && !can_begin_again {
-            true => Err(End::new(
+            true => Err(SqlSessionEnd::new(
                 Reason::NotAllowed,
                 "the transaction has failed before its token; roll it back",
             )),
             false => Ok(()),
         };
     }
-    let answers = server
-        .ask(&extended("SHOW transaction_isolation"), is_async_message)
+    let responses = server
+        .query(&extended("SHOW transaction_isolation"), is_async_message)
         .await?;
-    if answers
+    if responses
         .iter()
-        .any(|answer| answer[0] == b'D' && answer.ends_with(b"committed"))
+        .any(|response| response[0] == b'D' && response.ends_with(b"committed"))
     {
         return Ok(());
     }
     if can_begin_again {
         // This drops the snapshot, and keeps the isolation level. It needs PostgreSQL 12.
-        let answers = server
-            .ask(&extended("ROLLBACK AND CHAIN"), is_async_message)
+        let responses = server
+            .query(&extended("ROLLBACK AND CHAIN"), is_async_message)
             .await?;
-        if answers.iter().all(|answer| answer[0] != b'E') {
+        if responses.iter().all(|response| response[0] != b'E') {
             return Ok(());
         }
     }
-    Err(End::new(Reason::NotAllowed, TOO_LATE))
+    Err(SqlSessionEnd::new(Reason::NotAllowed, TOO_LATE))
 }
 
 fn query(sql: &str) -> Vec<u8> {

@@ -1,7 +1,7 @@
 //! The keys of `upstream` that the released struct has no field for.
 
 use super::{PostgresServer, PostgresServerKeys};
-use crate::config::{Flag, List, Optional, Reader, Text};
+use crate::config::{ConfigReader, Flag, List, Optional, Text};
 use crate::section;
 
 section! {
@@ -18,7 +18,7 @@ section! {
 }
 
 impl PostgresUpstreamKeys {
-    fn check(self, reader: &mut Reader) -> Option<PostgresServer> {
+    fn check(self, reader: &mut ConfigReader) -> Option<PostgresServer> {
         Some(PostgresServer {
             proof_covers: self.proof_covers.unwrap_or_default(),
             require_password: self.require_password,

@@ -10,20 +10,20 @@ use std::sync::{Arc, OnceLock};
 
 use crate::decide::rules::database::{DatabaseRule, DatabaseRules};
 use crate::gate::Gate;
-use crate::protocols::sql::holder::Holder;
-use crate::protocols::sql::{Database, Dialect};
+use crate::protocols::sql::holder::SqlHolder;
+use crate::protocols::sql::{DatabaseDialect, SqlProtocol};
 
 /// The server and the rules of each listener of one dialect.
-struct Listeners<D> {
+struct SiblingListeners<D> {
     all: Vec<(String, Arc<DatabaseRules>)>,
     dialect: PhantomData<D>,
 }
 
-impl<D: Dialect> Holder<'_, D> {
+impl<D: DatabaseDialect> SqlHolder<'_, D> {
     /// The first session of a core for which this is false says so in the log.
     pub(in crate::protocols::sql) fn may_send_ahead(&self) -> bool {
         let may = !self.may_lack_proof() && (self.is_in_reach_of_own_user() || self.has_only_account());
-        if !may && !self.parts().0.has_told_slow_batches.swap(true, Relaxed) {
+        if !may && !self.parts().0.has_logged_slow_batches.swap(true, Relaxed) {
             tracing::info!(
                 listener = &*self.gate().listener.name,
                 "batches and pipelines take more round trips, because no login is known to end their session with proof; \
@@ -34,11 +34,11 @@ impl<D: Dialect> Holder<'_, D> {
     }
 
     fn is_in_reach_of_own_user(&self) -> bool {
-        let Some((name, reach)) = D::own_user(&self.gate().settings.options) else {
+        let Some((name, kill_rights)) = D::own_user(&self.gate().settings.options) else {
             return false;
         };
         let is_own = |rule: &DatabaseRule| rule.user_for_server(self.login()) == name;
-        reach.has_all_sessions() || reach.has_own_sessions() && self.rule().is_some_and(is_own)
+        kill_rights.has_all_sessions() || kill_rights.has_own_sessions() && self.rule().is_some_and(is_own)
     }
 
     /// Whether each holder of the session's resources logs in at the same server as the same user.
@@ -54,22 +54,22 @@ impl<D: Dialect> Holder<'_, D> {
         if let Some(known) = known[index].get() {
             return *known;
         }
-        let listeners = gate.siblings().shared(Listeners::<D>::of);
+        let listeners = gate.siblings().shared(SiblingListeners::<D>::of);
         // During a start or a reload, they may be those of another configuration.
         listeners.include(&gate.settings.rules)
             && *known[index].get_or_init(|| listeners.have_only_account_of(&rules[index], &core.upstream))
     }
 }
 
-impl<D: Dialect> Listeners<D> {
-    fn of(gates: Vec<Arc<Gate<Database<D>>>>) -> Self {
+impl<D: DatabaseDialect> SiblingListeners<D> {
+    fn of(gates: Vec<Arc<Gate<SqlProtocol<D>>>>) -> Self {
         let all = gates.iter().map(|gate| {
             (
                 gate.listener.upstream.to_string(),
                 Arc::clone(&gate.settings.rules),
             )
         });
-        Listeners {
+        SiblingListeners {
             all: all.collect(),
             dialect: PhantomData,
         }

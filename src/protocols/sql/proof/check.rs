@@ -11,27 +11,27 @@ use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout};
 
-use super::{Identity, ProofState, SessionQueries, SqlConnection, look};
-use crate::config::Cover;
-use crate::decide::proof::{Case, Checker, Finding};
+use super::{ProofState, SessionQueries, SqlConnection, SqlSessionId, probe};
+use crate::config::ProofCoverage;
+use crate::decide::proof::{ClientProber, OrphanedSession, ProbeFinding};
 use crate::decide::rules::verdict::Verdict;
-use crate::gate::admission::asks_of;
+use crate::gate::admission::resource_claims_of;
 use crate::marks::keeper::{Flight, Keeper};
-use crate::net::Stream;
+use crate::net::NetStream;
 use crate::observe::paced;
-use crate::protocols::sql::Dialect;
-use crate::protocols::sql::holder::Holder;
-use crate::protocols::sql::identity::OwnIdentity;
-use crate::protocols::sql::link::End;
+use crate::protocols::sql::DatabaseDialect;
+use crate::protocols::sql::connections::SqlSessionEnd;
+use crate::protocols::sql::holder::SqlHolder;
+use crate::protocols::sql::identity::OwnSessionId;
 
 impl ProofState {
     /// The session's identity for its record. The first connection without one says why in the log.
-    pub(super) fn identity<D: Dialect>(holder: &Holder<'_, D>) -> Option<Identity> {
+    pub(super) fn identity<D: DatabaseDialect>(holder: &SqlHolder<'_, D>) -> Option<SqlSessionId> {
         let why = match holder.proof_state.own.as_ref()? {
             Ok(own) => return Some(own.whole()),
             Err(why) => why,
         };
-        if !holder.parts().0.has_told_no_proof.swap(true, Ordering::Relaxed) {
+        if !holder.parts().0.has_logged_no_proof.swap(true, Ordering::Relaxed) {
             let listener = &holder.gate().listener.name;
             tracing::info!(%listener, %why, "a session can't be found again at the server, so after a crash or a lost answer new holders wait for settle_after");
         }
@@ -40,20 +40,20 @@ impl ProofState {
 
     /// Whether a case has opened since the session's last look.
     #[inline]
-    pub fn has_news<D: Dialect>(holder: &Holder<'_, D>) -> bool {
-        holder.proof_state.seen != holder.parts().1.cases().count()
+    pub fn has_new_orphans<D: DatabaseDialect>(holder: &SqlHolder<'_, D>) -> bool {
+        holder.proof_state.seen != holder.parts().1.orphans().count()
     }
 }
 
-/// Learns who a new session is. `obstacle` is a reason not to ask.
+/// Learns who a new session is. `skip_reason` is a reason not to ask.
 ///
 /// # Errors
 /// The connection broke.
 pub(super) async fn identify<D: SessionQueries>(
-    holder: &mut Holder<'_, D>,
+    holder: &mut SqlHolder<'_, D>,
     conn: &mut impl SqlConnection,
-    obstacle: Option<&str>,
-) -> Result<(), End> {
+    skip_reason: Option<&str>,
+) -> Result<(), SqlSessionEnd> {
     let gate = holder.gate();
     if !D::records_sessions(&gate.settings.options) || holder.rule().is_none() {
         return Ok(());
@@ -63,23 +63,23 @@ pub(super) async fn identify<D: SessionQueries>(
     let server = server.as_ref().unwrap_or(&gate.listener.upstream.url).to_string();
     let address = conn.address();
     let asking = async {
-        if let Some(why) = obstacle {
+        if let Some(why) = skip_reason {
             return Ok(Err(why.into()));
         }
         let own = match D::identify(conn).await {
-            Ok(own) => Ok(Identity {
+            Ok(own) => Ok(SqlSessionId {
                 server,
                 address,
                 ..own
             }),
-            Err(unanswered) => Err(unanswered.into_reason()?),
+            Err(error) => Err(error.into_reason()?),
         };
-        conn.tidy().await.map(|()| own)
+        conn.clear_traces().await.map(|()| own)
     };
     let own = holder.in_time(asking).await?;
     let core = holder.parts().0;
     holder.proof_state.own = Some(match own {
-        Ok(identity) => Ok(OwnIdentity::new(identity, &core.identity)),
+        Ok(identity) => Ok(OwnSessionId::new(identity, &core.identity)),
         Err(mut why) => {
             core.why_no_identity.share(&mut why);
             Err(why)
@@ -92,53 +92,54 @@ pub(super) async fn identify<D: SessionQueries>(
 ///
 /// # Errors
 /// The connection broke.
-pub(crate) async fn check_new_cases<D: SessionQueries>(
-    holder: &mut Holder<'_, D>,
+pub(crate) async fn check_new_orphans<D: SessionQueries>(
+    holder: &mut SqlHolder<'_, D>,
     conn: &mut impl SqlConnection,
-) -> Result<(), End> {
-    if ProofState::has_news(holder) && conn.is_free() {
-        let mut check = SessionCheck::new(holder);
-        Box::pin(check.first_look::<D>(conn)).await?;
-        holder.proof_state.seen = check.seen;
+) -> Result<(), SqlSessionEnd> {
+    if ProofState::has_new_orphans(holder) && conn.is_free() {
+        let mut prober = OrphanProber::new(holder);
+        Box::pin(prober.first_probe::<D>(conn)).await?;
+        holder.proof_state.seen = prober.seen;
     }
     Ok(())
 }
 
-/// [`Holder::admit`] for a session whose connection to the server is `conn`.
+/// [`SqlHolder::admit`] for a session whose connection to the server is `conn`.
 ///
 /// # Errors
 /// The session may not run a statement.
 pub(crate) async fn admit<'k, D: SessionQueries>(
-    holder: &mut Holder<'k, D>,
-    client: &Stream,
+    holder: &mut SqlHolder<'k, D>,
+    client: &NetStream,
     conn: &mut impl SqlConnection,
-) -> Result<Flight<'k>, End> {
+) -> Result<Flight<'k>, SqlSessionEnd> {
     // The fences that count are those of the latest rules.
     holder.take_new_rules();
     let (_, keeper, claims) = holder.parts();
-    let may_wait = claims.verdict() == Verdict::Compare && keeper.quick(&asks_of(claims), false).is_none();
-    match may_wait || ProofState::has_news(holder) && holder.has_token() {
-        true => Box::pin(admit_looking(holder, client, conn)).await,
+    let may_wait =
+        claims.verdict() == Verdict::Compare && keeper.quick(&resource_claims_of(claims), false).is_none();
+    match may_wait || ProofState::has_new_orphans(holder) && holder.has_token() {
+        true => Box::pin(admit_while_probing(holder, client, conn)).await,
         false => holder.admit(client).await,
     }
 }
 
-async fn admit_looking<'k, D: SessionQueries>(
-    holder: &mut Holder<'k, D>,
-    client: &Stream,
+async fn admit_while_probing<'k, D: SessionQueries>(
+    holder: &mut SqlHolder<'k, D>,
+    client: &NetStream,
     conn: &mut impl SqlConnection,
-) -> Result<Flight<'k>, End> {
+) -> Result<Flight<'k>, SqlSessionEnd> {
     // Without a token, the client's next statement could be one that asks about its last one.
-    let (mut check, looks) = (SessionCheck::new(holder), holder.has_token());
-    if looks {
-        if ProofState::has_news(holder) {
-            check.recognize_cases();
-            check.keeper.cases().demand(&check.upstream);
-            check.keeper.cases().opened.notify_waiters();
+    let (mut prober, probes) = (OrphanProber::new(holder), holder.has_token());
+    if probes {
+        if ProofState::has_new_orphans(holder) {
+            prober.recognize_orphans();
+            prober.keeper.orphans().request_probe(&prober.upstream);
+            prober.keeper.orphans().opened.notify_waiters();
         }
-        check.first_look::<D>(conn).await?;
-        holder.proof_state.seen = check.seen;
-        check.keeper.cases().checkers.add(&check.checker);
+        prober.first_probe::<D>(conn).await?;
+        holder.proof_state.seen = prober.seen;
+        prober.keeper.orphans().client_probers.add(&prober.checker);
     }
     let admitted = {
         let mut admitting = pin!(holder.admit(client));
@@ -146,16 +147,16 @@ async fn admit_looking<'k, D: SessionQueries>(
             if let Ok(admitted) = timeout(ROUND, &mut admitting).await {
                 break admitted;
             }
-            let working = timeout(check.patience, conn.meanwhile());
-            working.await.map_err(End::unreachable)??;
-            if looks {
-                check.look_again::<D>(conn).await?;
+            let working = timeout(prober.timeout, conn.work_while_waiting());
+            working.await.map_err(SqlSessionEnd::unreachable)??;
+            if probes {
+                prober.probe_again::<D>(conn).await?;
             }
         }
     };
-    if looks && admitted.is_ok() && check.seen != check.keeper.cases().count() {
+    if probes && admitted.is_ok() && prober.seen != prober.keeper.orphans().count() {
         // Another gate has raised the mark, and this one has only heard of the session with its join.
-        check.first_look::<D>(conn).await?;
+        prober.first_probe::<D>(conn).await?;
     }
     if admitted.is_err() && !conn.is_free() {
         // The session's next transaction looks before it begins.
@@ -165,92 +166,99 @@ async fn admit_looking<'k, D: SessionQueries>(
 }
 
 /// The looks of one session.
-struct SessionCheck {
+struct OrphanProber {
     keeper: Arc<Keeper>,
     upstream: String,
-    checker: Arc<Checker>,
-    own: Result<Identity, Arc<str>>,
-    cover: Cover,
+    checker: Arc<ClientProber>,
+    own: Result<SqlSessionId, Arc<str>>,
+    cover: ProofCoverage,
     resources: Vec<String>,
-    patience: Duration,
+    timeout: Duration,
     seen: u64,
-    looked_at: Instant,
+    probed_at: Instant,
     pause: Duration,
 }
 
-impl SessionCheck {
-    fn new<D: SessionQueries>(holder: &Holder<'_, D>) -> SessionCheck {
+impl OrphanProber {
+    fn new<D: SessionQueries>(holder: &SqlHolder<'_, D>) -> OrphanProber {
         let ((_, keeper, claims), gate) = (holder.parts(), holder.gate());
         let own = holder.proof_state.own.clone();
         let own = own
             .unwrap_or_else(|| Err(NOT_ASKED.into()))
             .map(|own| own.whole());
-        SessionCheck {
+        OrphanProber {
             keeper: Arc::clone(keeper),
             upstream: gate.listener.upstream.to_string(),
             checker: checker::<D>(gate.listener.upstream.to_string(), own.clone().ok()),
             own,
             cover: holder.cover(),
             resources: claims.all().map(|claim| claim.resource.to_owned()).collect(),
-            patience: gate.settings.response_timeout,
+            timeout: gate.settings.response_timeout,
             seen: 0,
-            looked_at: Instant::now(),
+            probed_at: Instant::now(),
             pause: Duration::ZERO,
         }
     }
 
     /// A session that was ended just now gets a moment to go, because this connection may not be free again. It gets more
     /// if its time is over: a raise without a login may have passed it, and then nothing else makes this client wait.
-    async fn first_look<D: SessionQueries>(&mut self, conn: &mut impl SqlConnection) -> Result<(), End> {
-        let mut cases = self.unresolved();
-        let mut fresh = cases.clone();
-        let mut overdue = cases.clone();
-        overdue.retain(|case| case.has_settled(Instant::now()));
-        let is_overdue = |case: &Arc<Case>| overdue.iter().any(|other| Arc::ptr_eq(case, other));
-        fresh.retain(|case| case.finding().is_none() || is_overdue(case));
+    async fn first_probe<D: SessionQueries>(
+        &mut self,
+        conn: &mut impl SqlConnection,
+    ) -> Result<(), SqlSessionEnd> {
+        let mut orphans = self.unresolved();
+        let mut fresh = orphans.clone();
+        let mut overdue = orphans.clone();
+        overdue.retain(|orphan| orphan.has_settled(Instant::now()));
+        let is_overdue =
+            |orphan: &Arc<OrphanedSession>| overdue.iter().any(|other| Arc::ptr_eq(orphan, other));
+        fresh.retain(|orphan| orphan.finding().is_none() || is_overdue(orphan));
         for round in 1..=OVERDUE_LINGERS {
-            self.look::<D>(conn, cases, false).await?;
-            fresh.retain(|case| {
-                case.finding() == Some(Finding::Alive) && (round < LINGERS || is_overdue(case))
+            self.probe::<D>(conn, orphans, false).await?;
+            fresh.retain(|orphan| {
+                orphan.finding() == Some(ProbeFinding::Alive) && (round < LINGERS || is_overdue(orphan))
             });
             if fresh.is_empty() {
                 break;
             }
             sleep(LINGER).await;
-            cases = fresh.clone();
+            orphans = fresh.clone();
         }
         Ok(())
     }
 
-    async fn look_again<D: SessionQueries>(&mut self, conn: &mut impl SqlConnection) -> Result<(), End> {
-        if self.seen != self.keeper.cases().count() {
+    async fn probe_again<D: SessionQueries>(
+        &mut self,
+        conn: &mut impl SqlConnection,
+    ) -> Result<(), SqlSessionEnd> {
+        if self.seen != self.keeper.orphans().count() {
             self.pause = Duration::ZERO;
         }
-        if self.looked_at.elapsed() < self.pause {
+        if self.probed_at.elapsed() < self.pause {
             return Ok(());
         }
-        let cases = self.unresolved();
-        let is_held = |name: &String| self.keeper.awaited(name).is_some();
-        let has_last_word = !cases.is_empty() && !self.has_prover() && self.resources.iter().any(is_held);
-        self.look::<D>(conn, cases, has_last_word).await?;
-        (self.looked_at, self.pause) = (Instant::now(), (self.pause + ROUND / 2).min(PAUSE_MAX));
+        let orphans = self.unresolved();
+        let is_held = |name: &String| self.keeper.blocker_of(name).is_some();
+        let is_last_resort = !orphans.is_empty() && !self.has_prover() && self.resources.iter().any(is_held);
+        self.probe::<D>(conn, orphans, is_last_resort).await?;
+        (self.probed_at, self.pause) = (Instant::now(), (self.pause + ROUND / 2).min(PAUSE_MAX));
         Ok(())
     }
 
-    /// Another user may see what this one can't. So only with `has_last_word`, a case is left to the time.
-    async fn look<D: SessionQueries>(
+    /// Another user may see what this one can't. So only with `is_last_resort`, a case is left to the time.
+    async fn probe<D: SessionQueries>(
         &self,
         conn: &mut impl SqlConnection,
-        cases: Vec<Arc<Case>>,
-        has_last_word: bool,
-    ) -> Result<(), End> {
-        let looking = timeout(self.patience, look::<D>(conn, &self.own, &self.cover, &cases));
-        let findings = looking.await.map_err(End::unreachable)??;
-        let counts = |finding: &Finding| has_last_word || !finding.is_unseen();
-        for (case, finding) in cases.iter().zip(&findings) {
-            if let Some(finding @ Finding::Unprovable(why)) = finding
+        orphans: Vec<Arc<OrphanedSession>>,
+        is_last_resort: bool,
+    ) -> Result<(), SqlSessionEnd> {
+        let probing = timeout(self.timeout, probe::<D>(conn, &self.own, &self.cover, &orphans));
+        let findings = probing.await.map_err(SqlSessionEnd::unreachable)??;
+        let counts = |finding: &ProbeFinding| is_last_resort || !finding.is_inconclusive();
+        for (orphan, finding) in orphans.iter().zip(&findings) {
+            if let Some(finding @ ProbeFinding::Unprovable(why)) = finding
                 && !counts(finding)
-                && case.is_passed_first(Instant::now())
+                && orphan.is_first_timeout(Instant::now())
             {
                 paced!(
                     warn,
@@ -260,13 +268,13 @@ impl SessionCheck {
                 );
             }
         }
-        let found = cases.iter().cloned().zip(findings);
+        let found = orphans.iter().cloned().zip(findings);
         let found: Vec<_> = found
-            .filter_map(|(case, finding)| Some((case, finding.filter(counts)?)))
+            .filter_map(|(orphan, finding)| Some((orphan, finding.filter(counts)?)))
             .collect();
-        self.tell(&found);
-        self.keeper.report_look(&self.upstream, found);
-        if self.checker.has_seen(&cases) {
+        self.log_findings(&found);
+        self.keeper.report_probe(&self.upstream, found);
+        if self.checker.record_probed(&orphans) {
             self.release();
         }
         Ok(())
@@ -275,24 +283,24 @@ impl SessionCheck {
     /// Lets the raises go on that have waited for this session's look. None has before the registry knows of it.
     fn release(&self) {
         if Arc::weak_count(&self.checker) > 0 {
-            self.keeper.close_cases();
+            self.keeper.close_orphans();
         }
     }
 
-    fn tell(&self, found: &[(Arc<Case>, Finding)]) {
+    fn log_findings(&self, found: &[(Arc<OrphanedSession>, ProbeFinding)]) {
         let (backend, mut sessions) = (&*self.upstream, 0);
-        for (case, finding) in found {
+        for (orphan, finding) in found {
             match finding {
-                Finding::Gone => sessions += usize::from(case.finding() != Some(Finding::Gone)),
+                ProbeFinding::Gone => sessions += usize::from(orphan.finding() != Some(ProbeFinding::Gone)),
                 // A session often needs a moment to end.
-                Finding::Alive if self.pause == PAUSE_MAX => {
+                ProbeFinding::Alive if self.pause == PAUSE_MAX => {
                     paced!(
                         warn,
                         backend,
                         "an old session is still alive at the store: new holders wait until it has ended"
                     );
                 }
-                Finding::Unprovable(why) if case.finding().as_ref() != Some(finding) => {
+                ProbeFinding::Unprovable(why) if orphan.finding().as_ref() != Some(finding) => {
                     paced!(
                         warn,
                         backend,
@@ -300,7 +308,7 @@ impl SessionCheck {
                         "there is no proof that old sessions are gone: new holders wait for settle_after"
                     );
                 }
-                Finding::Alive | Finding::Unprovable(_) => {}
+                ProbeFinding::Alive | ProbeFinding::Unprovable(_) => {}
             }
         }
         if sessions > 0 {
@@ -313,45 +321,45 @@ impl SessionCheck {
     }
 
     /// The cases to look at. `upstream.username` has the first look.
-    fn unresolved(&mut self) -> Vec<Arc<Case>> {
-        self.seen = self.keeper.cases().count();
-        let (mut cases, has_prover) = (self.recognize_cases(), self.has_prover());
-        cases.retain(|case| !has_prover || case.finding().is_some());
-        cases
+    fn unresolved(&mut self) -> Vec<Arc<OrphanedSession>> {
+        self.seen = self.keeper.orphans().count();
+        let (mut orphans, has_prover) = (self.recognize_orphans(), self.has_prover());
+        orphans.retain(|orphan| !has_prover || orphan.finding().is_some());
+        orphans
     }
 
     /// The open cases of the session's upstream. That includes those of its server that were recorded under another URL.
-    fn recognize_cases(&self) -> Vec<Arc<Case>> {
-        let mut cases = self.keeper.cases().unresolved();
-        for case in &cases {
-            if !case.is_at_home(&self.upstream) && self.checker.looks_for(case) {
-                case.add_home(&self.upstream);
-                self.keeper.cases().opened.notify_waiters();
+    fn recognize_orphans(&self) -> Vec<Arc<OrphanedSession>> {
+        let mut orphans = self.keeper.orphans().unresolved();
+        for orphan in &orphans {
+            if !orphan.is_at_home(&self.upstream) && self.checker.can_probe(orphan) {
+                orphan.add_home(&self.upstream);
+                self.keeper.orphans().opened.notify_waiters();
             }
         }
-        cases.retain(|case| case.is_at_home(&self.upstream));
-        cases
+        orphans.retain(|orphan| orphan.is_at_home(&self.upstream));
+        orphans
     }
 
     fn has_prover(&self) -> bool {
-        self.keeper.cases().has_prover(&self.upstream)
+        self.keeper.orphans().has_prover(&self.upstream)
     }
 }
 
 /// For a session at this upstream. It looks for the sessions with the same URL, and those with the same server.
-fn checker<D: SessionQueries>(upstream: String, own: Option<Identity>) -> Arc<Checker> {
-    Checker::new(move |session| {
+fn checker<D: SessionQueries>(upstream: String, own: Option<SqlSessionId>) -> Arc<ClientProber> {
+    ClientProber::new(move |session| {
         let has_its_server =
-            |own: &Identity| Identity::of::<D>(session).is_some_and(|it| own.has_server_of(&it));
+            |own: &SqlSessionId| SqlSessionId::of::<D>(session).is_some_and(|it| own.has_server_of(&it));
         *session.upstream == upstream || own.as_ref().is_some_and(has_its_server)
     })
 }
 
-impl Drop for SessionCheck {
+impl Drop for OrphanProber {
     fn drop(&mut self) {
-        let mut owed = self.keeper.cases().unresolved();
-        owed.retain(|case| self.checker.owes(case));
-        if self.checker.has_seen(&owed) {
+        let mut owed = self.keeper.orphans().unresolved();
+        owed.retain(|orphan| self.checker.has_yet_to_probe(orphan));
+        if self.checker.record_probed(&owed) {
             self.release();
         }
     }

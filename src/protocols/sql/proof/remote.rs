@@ -11,18 +11,18 @@ use std::time::Instant;
 use tokio::time::timeout;
 
 use super::{
-    FORMAT, FORMAT_UNCOVERED, Identity, ProofState, SessionQueries, SqlConnection, Unanswered, check,
+    FORMAT, FORMAT_UNCOVERED, ProofState, SessionQueries, SqlConnection, SqlQueryError, SqlSessionId, check,
 };
-use crate::config::Cover;
-use crate::gate::upstream::Conn;
-use crate::protocols::sql::Dialect;
-use crate::protocols::sql::holder::Holder;
-use crate::protocols::sql::identity::Remote;
-use crate::protocols::sql::link::End;
-use crate::protocols::sql::session::Session;
-use crate::wire::conversation::{Activity, Conversation};
+use crate::config::ProofCoverage;
+use crate::gate::upstream::UpstreamConn;
+use crate::protocols::sql::DatabaseDialect;
+use crate::protocols::sql::connections::SqlSessionEnd;
+use crate::protocols::sql::holder::SqlHolder;
+use crate::protocols::sql::identity::RemoteWork;
+use crate::protocols::sql::session::SqlSession;
+use crate::wire::conversation::{ServerActivity, SqlConversation};
 
-impl Remote {
+impl RemoteWork {
     /// Whether these bytes of the client may start work that their answer doesn't wait for.
     #[inline]
     pub fn detaches(&mut self, piece: &[u8]) -> bool {
@@ -41,51 +41,53 @@ impl Remote {
     }
 }
 
-/// Learns whether work can outlive a new session, and who the session is. `obstacle` is a reason not to ask.
+/// Learns whether work can outlive a new session, and who the session is. `skip_reason` is a reason not to ask.
 ///
 /// # Errors
 /// The connection broke.
 pub(crate) async fn identify<D: SessionQueries>(
-    holder: &mut Holder<'_, D>,
+    holder: &mut SqlHolder<'_, D>,
     conn: &mut impl SqlConnection,
-    obstacle: Option<&str>,
-) -> Result<(), End> {
+    skip_reason: Option<&str>,
+) -> Result<(), SqlSessionEnd> {
     // Also without proof, because an interrupted statement needs it too.
-    if holder.rule().is_some() && obstacle.is_none() {
+    if holder.rule().is_some() && skip_reason.is_none() {
         holder.remote.parts = holder.in_time(parts::<D>(conn)).await?;
         holder.warn_of_gap();
         if !D::records_sessions(&holder.gate().settings.options) {
-            return holder.in_time(conn.tidy()).await;
+            return holder.in_time(conn.clear_traces()).await;
         }
     }
-    check::identify(holder, conn, obstacle).await
+    check::identify(holder, conn, skip_reason).await
 }
 
 /// The names of these parts in the connection's database.
-pub(super) async fn parts<D: SessionQueries>(conn: &mut impl SqlConnection) -> Result<Vec<String>, End> {
-    match conn.ask(D::REMOTE_PARTS).await {
+pub(super) async fn parts<D: SessionQueries>(
+    conn: &mut impl SqlConnection,
+) -> Result<Vec<String>, SqlSessionEnd> {
+    match conn.query(D::REMOTE_PARTS).await {
         Ok(parts) => Ok(parts),
-        Err(Unanswered::Error { .. }) => Ok(vec![Cover::UNLISTED.into()]),
-        Err(Unanswered::Broken(end)) => Err(end),
+        Err(SqlQueryError::Error { .. }) => Ok(vec![ProofCoverage::UNLISTED.into()]),
+        Err(SqlQueryError::Broken(end)) => Err(end),
     }
 }
 
 /// The same after a request to cancel, which may still hit the question. Empty if the server refuses it twice.
 pub(crate) async fn parts_after_cancel<D: SessionQueries>(
     conn: &mut impl SqlConnection,
-) -> Result<Vec<String>, End> {
+) -> Result<Vec<String>, SqlSessionEnd> {
     for _ in 0..2 {
-        match conn.ask(D::REMOTE_PARTS).await {
+        match conn.query(D::REMOTE_PARTS).await {
             Ok(parts) => return Ok(parts),
-            Err(unanswered) => unanswered.into_reason()?,
+            Err(error) => error.into_reason()?,
         };
     }
     Ok(Vec::new())
 }
 
-impl<D: Dialect> Holder<'_, D> {
-    pub(in crate::protocols::sql) fn cover(&self) -> Cover {
-        Cover::new(D::proof_covers(&self.gate().settings.options))
+impl<D: DatabaseDialect> SqlHolder<'_, D> {
+    pub(in crate::protocols::sql) fn cover(&self) -> ProofCoverage {
+        ProofCoverage::new(D::proof_covers(&self.gate().settings.options))
     }
 
     /// Why an interrupted statement of this session may still take effect, if it may.
@@ -112,7 +114,7 @@ impl<D: Dialect> Holder<'_, D> {
         };
         let gate = self.gate();
         if self.is_counted() {
-            self.note_write_time(took);
+            self.record_write_time(took);
         } else if took > gate.listener.upstream.settle_after && (!self.can_be_found() || self.gap().is_some())
         {
             gate.check_duration(1, took, self.origin.client());
@@ -121,7 +123,7 @@ impl<D: Dialect> Holder<'_, D> {
 
     /// The session's identity for its record, with the parts.
     pub(in crate::protocols::sql) fn identity(&self) -> Option<String> {
-        let identity = Identity {
+        let identity = SqlSessionId {
             format: self.gap().map_or(FORMAT, |_| FORMAT_UNCOVERED),
             remote_parts: self.remote.parts.clone(),
             ..ProofState::identity(self)?
@@ -132,7 +134,7 @@ impl<D: Dialect> Holder<'_, D> {
     /// The first such session of a core says it in the log.
     fn warn_of_gap(&self) {
         if let Some(why) = self.gap()
-            && !self.parts().0.has_told_gap.swap(true, Ordering::Relaxed)
+            && !self.parts().0.has_logged_gap.swap(true, Ordering::Relaxed)
         {
             tracing::warn!(
                 listener = &*self.gate().listener.name,
@@ -144,20 +146,20 @@ impl<D: Dialect> Holder<'_, D> {
 
     /// Asks again after the gate has cancelled a statement, because a part may be newer than the session. The
     /// session's transaction may be rolled back. False if the connection can't be used any more.
-    pub(in crate::protocols::sql) async fn look_for_new_parts(
+    pub(in crate::protocols::sql) async fn refresh_remote_parts(
         &mut self,
         dialect: &D,
-        (server, answer_len): (&mut Conn, usize),
+        (server, response_len): (&mut UpstreamConn, usize),
         conversation: &D::Conversation,
     ) -> bool {
-        let is_at_rest = conversation.activity() == Activity::Idle
+        let is_at_rest = conversation.activity() == ServerActivity::Idle
             && !conversation.is_sending()
             && !conversation.is_receiving();
         if !is_at_rest || self.gap().is_some() {
             return true;
         }
-        let asking = dialect.remote_parts(server, answer_len, conversation);
-        let Ok(Ok(parts)) = timeout(QUESTION_MAX, asking).await else {
+        let asking = dialect.remote_parts(server, response_len, conversation);
+        let Ok(Ok(parts)) = timeout(QUERY_MAX, asking).await else {
             return false;
         };
         if !parts.is_empty() {
@@ -167,7 +169,7 @@ impl<D: Dialect> Holder<'_, D> {
     }
 }
 
-impl<D: Dialect> Session<'_, D> {
+impl<D: DatabaseDialect> SqlSession<'_, D> {
     /// The server has answered all statements of the flight, and one of them was interrupted or has detached work.
     #[cold]
     pub(in crate::protocols::sql) fn settle_interrupted(&mut self) {
@@ -179,7 +181,7 @@ impl<D: Dialect> Session<'_, D> {
         if let Some(flight) = self.flight.take_if(|_| !self.link.conversation.is_sending()) {
             self.link.conversation.set_interrupted(false);
             self.holder.leave_running(flight, &mut self.record, &why);
-            self.holder.note_flight(None);
+            self.holder.record_flight(None);
         }
     }
 }
@@ -190,4 +192,4 @@ const DETACHING: [(&str, &str); 2] = [
     ("pg_background", "pg_background_"),
 ];
 /// A new holder waits meanwhile, and a pooler may have no connection for the question.
-const QUESTION_MAX: Duration = Duration::from_secs(5);
+const QUERY_MAX: Duration = Duration::from_secs(5);

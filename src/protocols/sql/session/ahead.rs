@@ -1,21 +1,23 @@
 //! Messages that come before the server has answered the earlier ones. `proof/ahead.rs` says when they may go on.
 
-use super::Session;
-use crate::protocols::sql::Dialect;
-use crate::protocols::sql::link::put_before;
-use crate::wire::conversation::{Conversation, Upcoming};
+use super::SqlSession;
+use crate::protocols::sql::DatabaseDialect;
+use crate::protocols::sql::connections::put_before;
+use crate::wire::conversation::{ClientInput, SqlConversation};
 
-impl<D: Dialect> Session<'_, D> {
+impl<D: DatabaseDialect> SqlSession<'_, D> {
     /// The length of an early message that may go under the present flight.
     pub(in crate::protocols::sql) fn message_ahead(&mut self) -> Option<usize> {
         if !self.is_fenced() || self.holder.has_new_rules() || self.goes_one_by_one() {
             return None;
         }
         let upcoming = self.dialect.send_ahead(&self.holder, &self.link);
-        self.wants_client = upcoming == Upcoming::Incomplete;
+        self.wants_client = upcoming == ClientInput::Incomplete;
         match upcoming {
-            Upcoming::Piece(len) => Some(len),
-            Upcoming::ForGate(_) | Upcoming::Quit | Upcoming::Incomplete | Upcoming::Early => None,
+            ClientInput::Piece(len) => Some(len),
+            ClientInput::ForGate(_) | ClientInput::Quit | ClientInput::Incomplete | ClientInput::Early => {
+                None
+            }
         }
     }
 
@@ -29,12 +31,12 @@ impl<D: Dialect> Session<'_, D> {
     /// Whether the client's next message is held back.
     pub(super) fn is_holding_back(&self) -> bool {
         let upcoming = self.link.conversation.peek(self.link.client.inbox.filled());
-        matches!(upcoming, Ok(Upcoming::Piece(len)) if self.holds_back(len))
+        matches!(upcoming, Ok(ClientInput::Piece(len)) if self.holds_back(len))
     }
 
     /// The server may keep these answers until it gets the message that is held back. So the gate asks for them, as
     /// the client could have. False if there is no need.
-    pub(in crate::protocols::sql) fn ask_for_answers(&mut self) -> bool {
+    pub(in crate::protocols::sql) fn request_responses(&mut self) -> bool {
         let Some(flush) = self.link.conversation.due_flush() else {
             return false;
         };

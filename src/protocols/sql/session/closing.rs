@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 #[derive(Debug, Default)]
-pub(super) struct Closing {
+pub(super) struct GracefulClose {
     first_rest: Option<Instant>,
     /// Set while the session is at rest.
     pause_ends: Option<Instant>,
@@ -19,7 +19,7 @@ pub(super) struct Closing {
 
 /// What the session waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Waiting {
+pub(super) enum SessionWaitState {
     /// For its client, outside a transaction.
     AtRest,
     /// For its client, inside a transaction.
@@ -28,21 +28,21 @@ pub(super) enum Waiting {
     AtWork { in_transaction: bool },
 }
 
-impl Closing {
+impl GracefulClose {
     /// When the session ends if nothing moves until then.
-    pub(super) fn deadline(&mut self, waiting: Waiting, now: Instant) -> Option<Instant> {
+    pub(super) fn deadline(&mut self, waiting: SessionWaitState, now: Instant) -> Option<Instant> {
         match waiting {
-            Waiting::AtRest if self.pause_ends.is_some() => {}
-            Waiting::AtRest => self.pause_ends = Some(now + self.begin_pause(now)),
+            SessionWaitState::AtRest if self.pause_ends.is_some() => {}
+            SessionWaitState::AtRest => self.pause_ends = Some(now + self.begin_pause(now)),
             // The server rolls this transaction back, so the client's error is true.
-            Waiting::InTransaction if self.is_overdue => return Some(now),
-            Waiting::InTransaction => self.note_work(true),
-            Waiting::AtWork { in_transaction } => self.note_work(in_transaction),
+            SessionWaitState::InTransaction if self.is_overdue => return Some(now),
+            SessionWaitState::InTransaction => self.record_work(true),
+            SessionWaitState::AtWork { in_transaction } => self.record_work(in_transaction),
         }
         self.pause_ends
     }
 
-    fn note_work(&mut self, in_transaction: bool) {
+    fn record_work(&mut self, in_transaction: bool) {
         self.pause_ends = None;
         self.had_transaction |= in_transaction;
     }
@@ -64,12 +64,12 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 
 #[cfg(test)]
 mod tests {
-    use super::Waiting::{AtRest, AtWork, InTransaction};
+    use super::SessionWaitState::{AtRest, AtWork, InTransaction};
     use super::*;
 
     /// A client repeats these statements, each with a pause in milliseconds after it. Gives the last one that runs.
     fn last_of(statements: &[(&'static str, u64)]) -> &'static str {
-        let mut closing = Closing::default();
+        let mut closing = GracefulClose::default();
         let mut now = Instant::now();
         let mut in_transaction = false;
         for &(sql, pause) in statements.iter().cycle().take(10_000) {

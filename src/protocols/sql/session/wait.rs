@@ -3,17 +3,20 @@
 use std::task::{Context, Poll};
 use std::time::Instant;
 
-use super::closing::Waiting;
-use super::{EARLY_RELEASES, RELEASE_EVERY, Session};
+use super::closing::SessionWaitState;
+use super::{EARLY_RELEASES, RELEASE_EVERY, SqlSession};
 use crate::base::Reason;
-use crate::net::Alarm;
+use crate::net::DeadlineTimer;
 use crate::observe::CutReason;
-use crate::protocols::sql::Dialect;
-use crate::protocols::sql::link::End;
-use crate::wire::conversation::{Activity, Conversation};
+use crate::protocols::sql::DatabaseDialect;
+use crate::protocols::sql::connections::SqlSessionEnd;
+use crate::wire::conversation::{ServerActivity, SqlConversation};
 
-impl<D: Dialect> Session<'_, D> {
-    pub(in crate::protocols::sql) fn poll_wait(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
+impl<D: DatabaseDialect> SqlSession<'_, D> {
+    pub(in crate::protocols::sql) fn poll_wait(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), SqlSessionEnd>> {
         let is_at_rest = self.flight.is_none() && !self.link.conversation.in_transaction();
         if let Poll::Ready(refusal) = self.holder.poll_overtaken(cx, is_at_rest) {
             return Poll::Ready(Err(refusal.into()));
@@ -21,11 +24,11 @@ impl<D: Dialect> Session<'_, D> {
         let owes_nothing = is_at_rest && self.is_flushed();
         let is_stopping = self.holder.is_stopping();
         // A session that looks for its moment is awaited until it has ended.
-        self.holder.tracked.set_at_rest(owes_nothing && !is_stopping);
+        self.holder.tracked.set_idle(owes_nothing && !is_stopping);
         let stop_at = is_stopping.then(|| self.stop_at(owes_nothing)).flatten();
         let gate = self.holder.gate();
         if stop_at.is_some_and(|at| at <= Instant::now()) {
-            return Poll::Ready(Err(End::new(
+            return Poll::Ready(Err(SqlSessionEnd::new(
                 Reason::Draining,
                 "this listener is stopping; connect again",
             )));
@@ -39,7 +42,7 @@ impl<D: Dialect> Session<'_, D> {
         }
         let idle_timeout = gate.settings.limits.idle_timeout;
         // While the server takes no more, the gate doesn't read the client.
-        let waits_for_server = self.link.conversation.activity() == Activity::Working
+        let waits_for_server = self.link.conversation.activity() == ServerActivity::Working
             || !self.outbox.is_empty()
             || idle_timeout.is_some() && self.is_holding_back();
         let idle_at = idle_timeout
@@ -64,7 +67,7 @@ impl<D: Dialect> Session<'_, D> {
                 0 => "the client was silent for idle_timeout".into(),
                 _ => CutReason::NotReading.to_string(),
             };
-            return Poll::Ready(Err(End::new(Reason::BadRequest, why)));
+            return Poll::Ready(Err(SqlSessionEnd::new(Reason::BadRequest, why)));
         }
         self.release_memory();
         (self.release_at, self.early_releases) = (Instant::now() + RELEASE_EVERY, EARLY_RELEASES);
@@ -78,7 +81,7 @@ impl<D: Dialect> Session<'_, D> {
         self.outbox.release();
         self.holder.share_login();
         self.dialect.release_memory();
-        self.alarm = Alarm::default();
+        self.alarm = DeadlineTimer::default();
     }
 
     /// When the stop ends the session, if nothing moves until then.
@@ -88,13 +91,13 @@ impl<D: Dialect> Session<'_, D> {
         let conversation = &self.link.conversation;
         let in_transaction = conversation.in_transaction();
         let waiting = if owes_nothing {
-            Waiting::AtRest
+            SessionWaitState::AtRest
         } else if in_transaction && self.is_flushed() && self.is_server_at_rest() {
-            Waiting::InTransaction
+            SessionWaitState::InTransaction
         } else {
-            Waiting::AtWork { in_transaction }
+            SessionWaitState::AtWork { in_transaction }
         };
-        let chosen = match gate.listener.behaviour.stops_patiently {
+        let chosen = match gate.listener.behaviour.stop_waits_for_sessions {
             true => self
                 .closing
                 .get_or_insert_default()
@@ -104,7 +107,7 @@ impl<D: Dialect> Session<'_, D> {
         let latest = gate
             .phase
             .closed_at()
-            .map(|since| since + gate.session_patience());
+            .map(|since| since + gate.session_grace_period());
         earlier(chosen, latest)
     }
 

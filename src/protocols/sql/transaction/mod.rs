@@ -3,8 +3,8 @@
 //! A transaction has one flight, from its token until the server reports its end. So a newer holder waits until
 //! `refusal.rs` has rolled it back. The next transaction's messages wait for that report too, so they inherit nothing.
 
-mod aside;
 mod refusal;
+mod side_channel;
 mod state;
 
 use std::future::poll_fn;
@@ -13,45 +13,45 @@ use std::time::Instant;
 
 use tokio::time::timeout;
 
-pub(crate) use self::aside::Aside;
-pub(crate) use self::state::{Failure, Handling, Trace, Transaction};
-use super::Dialect;
-use super::holder::Holder;
-pub(crate) use super::link::put_before;
-use super::link::{End, Link};
+pub(crate) use self::side_channel::SideChannel;
+pub(crate) use self::state::{MessageHandling, RestartLoss, SqlTransaction, TransactionRefusal};
+use super::DatabaseDialect;
+pub(crate) use super::connections::put_before;
+use super::connections::{ClientServerLink, SqlSessionEnd};
+use super::holder::SqlHolder;
 use super::proof::ProofState;
-use super::session::{Relay, Session};
-use crate::marks::keeper::{Flight, LapseWaiter};
-use crate::wire::conversation::{Activity, Conversation, Upcoming};
-use crate::wire::sql::Names;
-use crate::wire::steps::Listed;
+use super::session::{SqlRelay, SqlSession};
+use crate::marks::keeper::{ExpiryWaiter, Flight};
+use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation};
+use crate::wire::sql::ReservedNames;
+use crate::wire::steps::HarmlessStatements;
 
 /// What a dialect needs for `scope: transaction`.
-pub(crate) trait Transactional: Dialect {
+pub(crate) trait TransactionDialect: DatabaseDialect {
     /// The usual name of the token.
     const TOKEN: &'static str;
     /// How a client presents a token.
-    const CURE: &'static str;
+    const HINT: &'static str;
     /// Whether a transaction takes its snapshot when a statement is prepared.
     const PREPARING_READS: bool;
     /// Whether the next transaction can be open at once after a plain `COMMIT`, `ROLLBACK` or `BEGIN`.
     const CHAINS_UNASKED: bool;
-    /// Whether [`Transactional::admit`] needs a server that has got all earlier messages.
+    /// Whether [`TransactionDialect::admit`] needs a server that has got all earlier messages.
     const ADMITS_AT_REST: bool;
 
     /// Something that the gate does on the connections itself.
     type Task: Send;
 
     /// Says what happens to the client's next `len` bytes.
-    fn next_move(
+    fn next_action(
         &mut self,
-        transaction: &mut Transaction,
-        holder: &mut Holder<'_, Self>,
-        link: &mut Link<Self::Conversation>,
+        transaction: &mut SqlTransaction,
+        holder: &mut SqlHolder<'_, Self>,
+        link: &mut ClientServerLink<Self::Conversation>,
         len: usize,
-    ) -> Result<Move<Self::Task>, End>;
+    ) -> Result<RelayAction<Self::Task>, SqlSessionEnd>;
 
-    /// A statement of the gate that goes in front of the message that [`Transactional::next_move`] has just let go,
+    /// A statement of the gate that goes in front of the message that [`TransactionDialect::next_action`] has just let go,
     /// without a wait for its answer. Only a message that finds the outbox empty can have one.
     fn preface(&mut self, _conversation: &mut Self::Conversation) -> Option<Vec<u8>> {
         None
@@ -62,57 +62,59 @@ pub(crate) trait Transactional: Dialect {
         &mut self,
         piece: &[u8],
         conversation: &Self::Conversation,
-        known: (&Names, &Listed),
+        known: (&ReservedNames, &HarmlessStatements),
     ) -> Option<String>;
 
     /// Does a task. Returns how many of the client's next bytes it has dealt with.
     fn perform(
         &mut self,
         task: Self::Task,
-        transaction: &mut Transaction,
-        aside: &mut Aside<'_, Self::Conversation>,
-    ) -> impl Future<Output = Result<usize, End>> + Send;
+        transaction: &mut SqlTransaction,
+        channel: &mut SideChannel<'_, Self::Conversation>,
+    ) -> impl Future<Output = Result<usize, SqlSessionEnd>> + Send;
 
     /// The task that asks whether a transaction is open, if the server's last answer has not said it.
-    fn asking_status(conversation: &Self::Conversation) -> Option<Self::Task>;
+    fn status_task(conversation: &Self::Conversation) -> Option<Self::Task>;
 
     /// Whether the client takes its next statement for a part of a transaction, although it has begun none.
     fn is_implicit(conversation: &Self::Conversation) -> bool;
 
-    /// Whether this message for [`Dialect::handle`] begins a new session.
+    /// Whether this message for [`DatabaseDialect::handle`] begins a new session.
     fn logs_in_again(message: &[u8]) -> bool;
 
     /// Admits a transaction.
     fn admit<'k>(
-        session: &mut Session<'k, Self>,
-        transaction: &Transaction,
-    ) -> impl Future<Output = Result<Flight<'k>, End>> + Send;
+        session: &mut SqlSession<'k, Self>,
+        transaction: &SqlTransaction,
+    ) -> impl Future<Output = Result<Flight<'k>, SqlSessionEnd>> + Send;
 
     /// Looks at new cases before a transaction begins, if that may not be possible when its token comes.
-    fn check_new_cases(_session: &mut Session<'_, Self>) -> impl Future<Output = Result<(), End>> + Send {
+    fn check_new_orphans(
+        _session: &mut SqlSession<'_, Self>,
+    ) -> impl Future<Output = Result<(), SqlSessionEnd>> + Send {
         async { Ok(()) }
     }
 
     /// Reads the answers to all that the server has got, and breaks off what the client has not finished. The error
     /// of a cancelled statement is replaced.
     fn quiesce(
-        aside: &mut Aside<'_, Self::Conversation>,
-        cancelled: &Cancelled,
-    ) -> impl Future<Output = Result<Rest, End>> + Send;
+        channel: &mut SideChannel<'_, Self::Conversation>,
+        cancelled: &CancelErrors,
+    ) -> impl Future<Output = Result<QuiesceOutcome, SqlSessionEnd>> + Send;
 
     /// Rolls back what is open. With `lasts`, it leaves an empty transaction for the client to end. False if the
     /// connection can't be used again.
     fn roll_back(
         &mut self,
-        aside: &mut Aside<'_, Self::Conversation>,
-        rest: Rest,
+        channel: &mut SideChannel<'_, Self::Conversation>,
+        rest: QuiesceOutcome,
         lasts: bool,
-    ) -> impl Future<Output = Result<bool, End>> + Send;
+    ) -> impl Future<Output = Result<bool, SqlSessionEnd>> + Send;
 }
 
 /// What happens to the client's next bytes.
 #[derive(Debug)]
-pub(crate) enum Move<T> {
+pub(crate) enum RelayAction<T> {
     /// They change no data, and go to the server as they are.
     Harmless,
     /// They go to the server under the transaction's fences.
@@ -128,15 +130,15 @@ pub(crate) enum Move<T> {
 }
 
 /// The error for a statement that the gate has cancelled.
-pub(crate) struct Cancelled {
-    /// See [`Conversation::is_aborted`].
-    pub if_aborted: Failure,
-    pub otherwise: Failure,
+pub(crate) struct CancelErrors {
+    /// See [`SqlConversation::is_aborted`].
+    pub if_aborted: TransactionRefusal,
+    pub otherwise: TransactionRefusal,
 }
 
 /// How the server has come to rest.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Rest {
+pub(crate) struct QuiesceOutcome {
     /// The client gets an error for one of its last messages.
     pub has_failed: bool,
     /// The gate has ended a series of messages that the client had not finished.
@@ -144,44 +146,44 @@ pub(crate) struct Rest {
 }
 
 /// Relays until the session has to end. Each scope's box has only what that scope needs.
-pub(crate) async fn relay<D: Transactional>(session: &mut Session<'_, D>) -> End {
+pub(crate) async fn relay<D: TransactionDialect>(session: &mut SqlSession<'_, D>) -> SqlSessionEnd {
     match session.holder.is_per_transaction() {
         true => Box::pin(relay_transactions(session)).await,
         false => Box::pin(session.run()).await,
     }
 }
 
-async fn relay_transactions<D: Transactional>(session: &mut Session<'_, D>) -> End {
+async fn relay_transactions<D: TransactionDialect>(session: &mut SqlSession<'_, D>) -> SqlSessionEnd {
     let outlives_lease = session.holder.outlives_lease();
-    let mut transactions = Transactions {
-        transaction: Transaction::new(&session.holder),
+    let mut transactions = TransactionRelay {
+        transaction: SqlTransaction::new(&session.holder),
         before_outbox: None,
         preface_len: 0,
         skipped: 0,
-        lapse: session.holder.lapse_waiter().filter(|_| !outlives_lease),
+        expiry: session.holder.expiry_waiter().filter(|_| !outlives_lease),
         outlives_lease,
         began_without_lease: (outlives_lease && !session.holder.has_lease()).then(Instant::now),
     };
     session.run_as(&mut transactions).await
 }
 
-struct Transactions<C> {
-    transaction: Transaction,
+struct TransactionRelay<C> {
+    transaction: SqlTransaction,
     /// The conversation before the messages in the outbox, while the server has got no byte of them.
     before_outbox: Option<C>,
     /// So many bytes at the front of these messages are the gate's own.
     preface_len: usize,
     /// So many of the client's next bytes are thrown away.
     skipped: usize,
-    lapse: Option<LapseWaiter>,
+    expiry: Option<ExpiryWaiter>,
     /// Only a transaction that names a resource needs the gate's lease.
     outlives_lease: bool,
     /// When the session began, if the gate had no lease then.
     began_without_lease: Option<Instant>,
 }
 
-impl<D: Transactional> Relay<D> for Transactions<D::Conversation> {
-    async fn turn(&mut self, session: &mut Session<'_, D>) -> Result<(), End> {
+impl<D: TransactionDialect> SqlRelay<D> for TransactionRelay<D::Conversation> {
+    async fn turn(&mut self, session: &mut SqlSession<'_, D>) -> Result<(), SqlSessionEnd> {
         let (end, is_asked) = match self.move_bytes(session).await {
             Err(end) => (end, true),
             Ok(()) => match self.wait(session).await {
@@ -193,17 +195,17 @@ impl<D: Transactional> Relay<D> for Transactions<D::Conversation> {
     }
 }
 
-impl<C: Conversation> Transactions<C> {
-    async fn move_bytes<D: Transactional<Conversation = C>>(
+impl<C: SqlConversation> TransactionRelay<C> {
+    async fn move_bytes<D: TransactionDialect<Conversation = C>>(
         &mut self,
-        session: &mut Session<'_, D>,
-    ) -> Result<(), End> {
+        session: &mut SqlSession<'_, D>,
+    ) -> Result<(), SqlSessionEnd> {
         session.read_server()?;
         session.write_client()?;
         self.settle(session);
-        if session.link.conversation.activity() == Activity::Idle
+        if session.link.conversation.activity() == ServerActivity::Idle
             && !session.link.conversation.is_sending()
-            && let Some(task) = D::asking_status(&session.link.conversation)
+            && let Some(task) = D::status_task(&session.link.conversation)
         {
             Box::pin(self.perform(session, task)).await?;
         }
@@ -213,18 +215,19 @@ impl<C: Conversation> Transactions<C> {
         session.check_has_quit()
     }
 
-    async fn wait<D: Transactional<Conversation = C>>(
+    async fn wait<D: TransactionDialect<Conversation = C>>(
         &mut self,
-        session: &mut Session<'_, D>,
-    ) -> Result<(), End> {
+        session: &mut SqlSession<'_, D>,
+    ) -> Result<(), SqlSessionEnd> {
         if session.needs_new_fences() {
             Box::pin(self.take_new_rules(session)).await?;
         }
-        session.note_move();
+        session.record_move();
         poll_fn(|cx| {
             // A pool has to learn that before its next transaction. A bound one learns it from its fences.
-            let lapse = self.lapse.as_mut().filter(|_| !self.transaction.is_bound());
-            if lapse.is_some_and(|lapse| lapse.poll_lapsed(cx).is_ready()) && session.holder.is_enforced() {
+            let expiry = self.expiry.as_mut().filter(|_| !self.transaction.is_bound());
+            if expiry.is_some_and(|expiry| expiry.poll_expired(cx).is_ready()) && session.holder.is_enforced()
+            {
                 return Poll::Ready(Err(session.holder.not_owner()));
             }
             session.poll_wait(cx)
@@ -232,10 +235,10 @@ impl<C: Conversation> Transactions<C> {
         .await
     }
 
-    async fn take_new_rules<D: Transactional<Conversation = C>>(
+    async fn take_new_rules<D: TransactionDialect<Conversation = C>>(
         &mut self,
-        session: &mut Session<'_, D>,
-    ) -> Result<(), End> {
+        session: &mut SqlSession<'_, D>,
+    ) -> Result<(), SqlSessionEnd> {
         if self.transaction.is_bound() {
             return session.take_new_rules().await;
         }
@@ -244,27 +247,27 @@ impl<C: Conversation> Transactions<C> {
     }
 
     /// Moves the client's messages to the outbox, as far as they may go now.
-    async fn take_messages<D: Transactional<Conversation = C>>(
+    async fn take_messages<D: TransactionDialect<Conversation = C>>(
         &mut self,
-        session: &mut Session<'_, D>,
-    ) -> Result<(), End> {
+        session: &mut SqlSession<'_, D>,
+    ) -> Result<(), SqlSessionEnd> {
         loop {
             let inbox = &mut session.link.client.inbox;
             let skipped = self.skipped.min(inbox.len());
             inbox.consume(skipped);
             self.skipped -= skipped;
             let upcoming = session.link.conversation.peek(inbox.filled())?;
-            session.wants_client = upcoming == Upcoming::Incomplete;
+            session.wants_client = upcoming == ClientInput::Incomplete;
             let goes_on = match upcoming {
-                Upcoming::Piece(len) if session.holds_back(len) => session.ask_for_answers(),
-                Upcoming::Piece(len) => self.take_piece(session, len).await?,
-                Upcoming::ForGate(len) => Box::pin(self.handle(session, len)).await?,
-                Upcoming::Quit => {
+                ClientInput::Piece(len) if session.holds_back(len) => session.request_responses(),
+                ClientInput::Piece(len) => self.take_piece(session, len).await?,
+                ClientInput::ForGate(len) => Box::pin(self.handle(session, len)).await?,
+                ClientInput::Quit => {
                     session.has_quit = true;
                     false
                 }
-                Upcoming::Early => self.take_ahead(session),
-                Upcoming::Incomplete => false,
+                ClientInput::Early => self.take_ahead(session),
+                ClientInput::Incomplete => false,
             };
             if !goes_on {
                 return Ok(());
@@ -273,22 +276,22 @@ impl<C: Conversation> Transactions<C> {
     }
 
     /// False if the piece has to wait.
-    async fn take_piece<D: Transactional<Conversation = C>>(
+    async fn take_piece<D: TransactionDialect<Conversation = C>>(
         &mut self,
-        session: &mut Session<'_, D>,
+        session: &mut SqlSession<'_, D>,
         len: usize,
-    ) -> Result<bool, End> {
+    ) -> Result<bool, SqlSessionEnd> {
         if session.holder.has_new_rules() && (!session.is_fenced() || session.holder.must_admit_again()) {
             Box::pin(self.take_new_rules(session)).await?;
         }
         let is_bound = self.transaction.is_bound();
         if self.outlives_lease && !is_bound {
-            session.holder.follow_tenure()?;
+            session.holder.follow_term()?;
         }
         if D::ADMITS_AT_REST && !is_bound && !self.flush(session)? {
             return Ok(false);
         }
-        let Session {
+        let SqlSession {
             dialect,
             holder,
             link,
@@ -296,34 +299,34 @@ impl<C: Conversation> Transactions<C> {
         } = &mut *session;
         let before = link.client.inbox.len();
         // Inside the `match`, the result of `?` would take room in the future of each idle session.
-        let next = dialect.next_move(&mut self.transaction, holder, link, len)?;
+        let next = dialect.next_action(&mut self.transaction, holder, link, len)?;
         match next {
             // The dialect has rewritten the message.
             _ if link.client.inbox.len() != before => return Ok(true),
-            Move::Incomplete => {
+            RelayAction::Incomplete => {
                 session.wants_client = true;
                 return Ok(false);
             }
-            Move::Early => return Ok(false),
-            Move::Skipped(len) => {
+            RelayAction::Early => return Ok(false),
+            RelayAction::Skipped(len) => {
                 self.skipped = len;
                 return Ok(true);
             }
-            Move::After(task) => {
+            RelayAction::After(task) => {
                 let is_flushed = self.flush(session)?;
                 if is_flushed {
                     Box::pin(self.perform(session, task)).await?;
                 }
                 return Ok(is_flushed);
             }
-            Move::Harmless if session.flight.is_some() => {}
-            Move::Harmless => {
-                if ProofState::has_news(&session.holder) {
-                    Box::pin(D::check_new_cases(session)).await?;
+            RelayAction::Harmless if session.flight.is_some() => {}
+            RelayAction::Harmless => {
+                if ProofState::has_new_orphans(&session.holder) {
+                    Box::pin(D::check_new_orphans(session)).await?;
                 }
                 session.begin_flight(Flight::unfenced(), true);
             }
-            Move::Fenced { works } => {
+            RelayAction::Fenced { works } => {
                 if !session.is_fenced() {
                     Box::pin(self.admit(session, len)).await?;
                 }
@@ -341,7 +344,10 @@ impl<C: Conversation> Transactions<C> {
     }
 
     /// False if the early message has to wait.
-    fn take_ahead<D: Transactional<Conversation = C>>(&mut self, session: &mut Session<'_, D>) -> bool {
+    fn take_ahead<D: TransactionDialect<Conversation = C>>(
+        &mut self,
+        session: &mut SqlSession<'_, D>,
+    ) -> bool {
         let Some(len) = self
             .transaction
             .is_bound()
@@ -358,11 +364,11 @@ impl<C: Conversation> Transactions<C> {
     }
 
     /// Begins a fenced flight for the client's next `len` bytes.
-    async fn admit<D: Transactional<Conversation = C>>(
+    async fn admit<D: TransactionDialect<Conversation = C>>(
         &mut self,
-        session: &mut Session<'_, D>,
+        session: &mut SqlSession<'_, D>,
         len: usize,
-    ) -> Result<(), End> {
+    ) -> Result<(), SqlSessionEnd> {
         let flight = if self.transaction.is_bound() {
             let client = &session.link.client.stream;
             session.holder.admit_as(client, false).await?
@@ -375,16 +381,16 @@ impl<C: Conversation> Transactions<C> {
         Ok(())
     }
 
-    /// False if the message for [`Dialect::handle`] has to wait.
-    async fn handle<D: Transactional<Conversation = C>>(
+    /// False if the message for [`DatabaseDialect::handle`] has to wait.
+    async fn handle<D: TransactionDialect<Conversation = C>>(
         &mut self,
-        session: &mut Session<'_, D>,
+        session: &mut SqlSession<'_, D>,
         len: usize,
-    ) -> Result<bool, End> {
+    ) -> Result<bool, SqlSessionEnd> {
         if !self.flush(session)? {
             return Ok(false);
         }
-        let Session {
+        let SqlSession {
             dialect,
             holder,
             link,
@@ -404,38 +410,38 @@ impl<C: Conversation> Transactions<C> {
         handled.map(|()| true)
     }
 
-    async fn perform<D: Transactional<Conversation = C>>(
+    async fn perform<D: TransactionDialect<Conversation = C>>(
         &mut self,
-        session: &mut Session<'_, D>,
+        session: &mut SqlSession<'_, D>,
         task: D::Task,
-    ) -> Result<(), End> {
-        let patience = session.holder.gate().settings.response_timeout;
-        let Link {
+    ) -> Result<(), SqlSessionEnd> {
+        let response_timeout = session.holder.gate().settings.response_timeout;
+        let ClientServerLink {
             server, conversation, ..
         } = &mut session.link;
-        let mut aside = Aside::new(server, conversation, &mut session.answer_len);
-        let performing = session.dialect.perform(task, &mut self.transaction, &mut aside);
-        let skipped = timeout(patience, performing).await;
-        drop(aside);
-        self.skipped +=
-            skipped.map_err(|_| End::unreachable("it did not answer within response_timeout"))??;
+        let mut channel = SideChannel::new(server, conversation, &mut session.answer_len);
+        let performing = session.dialect.perform(task, &mut self.transaction, &mut channel);
+        let skipped = timeout(response_timeout, performing).await;
+        drop(channel);
+        self.skipped += skipped
+            .map_err(|_| SqlSessionEnd::unreachable("it did not answer within response_timeout"))??;
         self.settle(session);
         Ok(())
     }
 
     /// Whether the server has got all messages, and the client all answers so far.
-    fn flush<D: Transactional<Conversation = C>>(
+    fn flush<D: TransactionDialect<Conversation = C>>(
         &mut self,
-        session: &mut Session<'_, D>,
-    ) -> Result<bool, End> {
+        session: &mut SqlSession<'_, D>,
+    ) -> Result<bool, SqlSessionEnd> {
         self.write_server(session)?;
         Ok(session.is_flushed())
     }
 
-    fn write_server<D: Transactional<Conversation = C>>(
+    fn write_server<D: TransactionDialect<Conversation = C>>(
         &mut self,
-        session: &mut Session<'_, D>,
-    ) -> Result<(), End> {
+        session: &mut SqlSession<'_, D>,
+    ) -> Result<(), SqlSessionEnd> {
         if !session.outbox.is_empty() {
             session.write_server()?;
             self.before_outbox = None;
@@ -445,17 +451,17 @@ impl<C: Conversation> Transactions<C> {
     }
 
     /// Notes the end of a transaction, and then settles its flight.
-    fn settle<D: Transactional<Conversation = C>>(&mut self, session: &mut Session<'_, D>) {
+    fn settle<D: TransactionDialect<Conversation = C>>(&mut self, session: &mut SqlSession<'_, D>) {
         let conversation = &session.link.conversation;
         if self.before_outbox.is_none() {
-            self.transaction.note_written();
+            self.transaction.record_written();
         }
         if session.outbox.is_empty()
-            && conversation.activity() == Activity::Idle
+            && conversation.activity() == ServerActivity::Idle
             && !conversation.is_sending()
         {
-            let is_known = D::asking_status(conversation).is_none();
-            self.transaction.note_rest(
+            let is_known = D::status_task(conversation).is_none();
+            self.transaction.record_rest(
                 &mut session.holder,
                 is_known.then(|| conversation.in_transaction()),
             );

@@ -7,33 +7,33 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::aside::Aside;
 use super::put_before;
-use super::state::Failure;
-use super::{Cancelled, Rest, Transactional, Transactions};
+use super::side_channel::SideChannel;
+use super::state::TransactionRefusal;
+use super::{CancelErrors, QuiesceOutcome, TransactionDialect, TransactionRelay};
 use crate::base::Reason;
 use crate::gate::OUTDATED;
 use crate::gate::admission::Refusal;
 use crate::marks::keeper::Flight;
-use crate::protocols::sql::cancelling::{batch_overdue, cancel_until, lapsed, overdue};
-use crate::protocols::sql::effect::Effect;
+use crate::protocols::sql::cancelling::{batch_overdue, cancel_until, expired, overdue};
+use crate::protocols::sql::connections::{ClientServerLink, SqlSessionEnd};
+use crate::protocols::sql::effect::StatementOutcome;
 use crate::protocols::sql::holder::text_for_client;
-use crate::protocols::sql::link::{End, Link};
-use crate::protocols::sql::session::Session;
-use crate::wire::conversation::{Activity, Conversation};
+use crate::protocols::sql::session::SqlSession;
+use crate::wire::conversation::{ServerActivity, SqlConversation};
 
-impl<C: Conversation> Transactions<C> {
+impl<C: SqlConversation> TransactionRelay<C> {
     /// `is_asked` says that the refusal is about the client's next message, and doesn't come from elsewhere.
     ///
     /// # Errors
     /// The session ends.
-    pub(super) async fn refuse<D: Transactional<Conversation = C>>(
+    pub(super) async fn refuse<D: TransactionDialect<Conversation = C>>(
         &mut self,
-        session: &mut Session<'_, D>,
-        end: End,
+        session: &mut SqlSession<'_, D>,
+        end: SqlSessionEnd,
         is_asked: bool,
-    ) -> Result<(), End> {
-        let End::Refused(refusal) = &end else {
+    ) -> Result<(), SqlSessionEnd> {
+        let SqlSessionEnd::Refused(refusal) = &end else {
             return Err(end);
         };
         let is_stopping = session.holder.is_stopping();
@@ -42,52 +42,56 @@ impl<C: Conversation> Transactions<C> {
         if !keeps_session || is_stopping || session.has_quit || !self.take_back(session) {
             return Err(end);
         }
-        let mut failure = Failure {
+        let mut failure = TransactionRefusal {
             reason: refusal.reason,
             text: text_for_client(refusal).into(),
-            is_told: false,
+            is_reported: false,
         };
-        let cancels = session.has_fences() && session.link.conversation.activity() != Activity::Idle;
+        let cancels = session.has_fences() && session.link.conversation.activity() != ServerActivity::Idle;
         if cancels {
             // A server may only warn that it has stopped waiting for another one.
             session.link.conversation.set_interrupted(true);
             if session.holder.gap().is_some() {
-                failure = with_effect(&failure, Effect::Unknown);
+                failure = with_effect(&failure, StatementOutcome::Unknown);
             }
         }
-        let cancelled = Cancelled {
+        let cancelled = CancelErrors {
             if_aborted: failure.clone(),
             otherwise: match session.is_fenced() {
-                true => with_effect(&failure, Effect::Partial),
+                true => with_effect(&failure, StatementOutcome::Partial),
                 false => failure.clone(),
             },
         };
-        let Some((rest, mut is_calm)) = quiesce(session, &cancelled).await else {
+        let Some((rest, mut no_cancel_pending)) = quiesce(session, &cancelled).await else {
             return Err(end);
         };
-        let patience = session.holder.gate().settings.response_timeout;
-        let Link {
+        let response_timeout = session.holder.gate().settings.response_timeout;
+        let ClientServerLink {
             server, conversation, ..
         } = &mut session.link;
-        if cancels && is_calm {
-            let line = (&mut *server, session.answer_len);
-            is_calm = session
+        if cancels && no_cancel_pending {
+            let conn = (&mut *server, session.answer_len);
+            no_cancel_pending = session
                 .holder
-                .look_for_new_parts(&session.dialect, line, conversation)
+                .refresh_remote_parts(&session.dialect, conn, conversation)
                 .await;
             // The session's end must not ask on a connection that has failed.
-            session.is_overdue = !is_calm;
+            session.is_overdue = !no_cancel_pending;
         }
         let lasts = conversation.in_transaction()
             || is_asked && (self.transaction.is_open || D::is_implicit(conversation));
         let at_rest = conversation.clone();
-        let mut aside = Aside::new(server, conversation, &mut session.answer_len);
-        let is_usable = is_calm
+        let mut channel = SideChannel::new(server, conversation, &mut session.answer_len);
+        let is_usable = no_cancel_pending
             && matches!(
-                timeout(patience, session.dialect.roll_back(&mut aside, rest, lasts)).await,
+                timeout(
+                    response_timeout,
+                    session.dialect.roll_back(&mut channel, rest, lasts)
+                )
+                .await,
                 Ok(Ok(true))
             );
-        drop(aside);
+        drop(channel);
         if !is_usable {
             // Nothing of the client's can take effect any more, whatever has become of the gate's own statements.
             session.link.conversation = at_rest;
@@ -95,7 +99,7 @@ impl<C: Conversation> Transactions<C> {
         }
         session.settle();
         session.holder.refuse(refusal);
-        failure.is_told = rest.has_failed;
+        failure.is_reported = rest.has_failed;
         let is_owed = (is_asked || rest.is_broken_off) && !rest.has_failed;
         let failure = (lasts || is_owed).then_some(failure);
         self.transaction.refuse(&mut session.holder, failure, lasts);
@@ -104,26 +108,29 @@ impl<C: Conversation> Transactions<C> {
 
     /// `not-owner` ends a session, so that its pool looks for a ready gate. But a session that has just come to a gate
     /// without a lease has found none. A login for each refused transaction would only load the server.
-    fn stays_without_lease<D: Transactional<Conversation = C>>(&self, session: &Session<'_, D>) -> bool {
+    fn stays_without_lease<D: TransactionDialect<Conversation = C>>(
+        &self,
+        session: &SqlSession<'_, D>,
+    ) -> bool {
         self.began_without_lease.is_some_and(|at| at.elapsed() < STAY_MIN)
             && !session.has_fences()
-            && session.holder.gate().current_keeper.etcd().belongs_to_crew()
+            && session.holder.gate().current_keeper.etcd().belongs_to_group()
     }
 
     /// Adds the statement in the client's next `len` bytes to a refusal for a missing token. A driver may have sent it
     /// by itself.
     #[cold]
-    pub(super) fn name_statement<D: Transactional<Conversation = C>>(
+    pub(super) fn name_statement<D: TransactionDialect<Conversation = C>>(
         &mut self,
-        session: &mut Session<'_, D>,
-        mut end: End,
+        session: &mut SqlSession<'_, D>,
+        mut end: SqlSessionEnd,
         len: usize,
-    ) -> End {
+    ) -> SqlSessionEnd {
         let (piece, conversation) = (
             &session.link.client.inbox.filled()[..len],
             &session.link.conversation,
         );
-        if let End::Refused(refusal) = &mut end
+        if let SqlSessionEnd::Refused(refusal) = &mut end
             && refusal.reason == Reason::MissingToken
             && !conversation.is_sending()
             && let Some(outline) =
@@ -137,7 +144,10 @@ impl<C: Conversation> Transactions<C> {
     }
 
     /// Gives the messages in the outbox back to the client's inbox. False if the server has a part of a message.
-    fn take_back<D: Transactional<Conversation = C>>(&mut self, session: &mut Session<'_, D>) -> bool {
+    fn take_back<D: TransactionDialect<Conversation = C>>(
+        &mut self,
+        session: &mut SqlSession<'_, D>,
+    ) -> bool {
         if let Some(before) = self.before_outbox.take() {
             session.link.conversation = before;
             put_before(
@@ -152,28 +162,28 @@ impl<C: Conversation> Transactions<C> {
 
 /// Cancels the session's statements until the server has answered them. The flag says that no request to cancel is
 /// still on its way: it could hit the connection's next user.
-async fn quiesce<D: Transactional>(
-    session: &mut Session<'_, D>,
-    cancelled: &Cancelled,
-) -> Option<(Rest, bool)> {
+async fn quiesce<D: TransactionDialect>(
+    session: &mut SqlSession<'_, D>,
+    cancelled: &CancelErrors,
+) -> Option<(QuiesceOutcome, bool)> {
     let (dialect, gate) = (&session.dialect, session.holder.gate());
-    let lapse = session.flight.as_ref().and_then(Flight::lapse_waiter);
+    let expiry = session.flight.as_ref().and_then(Flight::expiry_waiter);
     let has_batch =
         session.has_fences() && session.link.conversation.has_batch() && !session.holder.may_lack_proof();
-    let Link {
+    let ClientServerLink {
         server, conversation, ..
     } = &mut session.link;
-    let mut aside = Aside::new(server, conversation, &mut session.answer_len);
+    let mut channel = SideChannel::new(server, conversation, &mut session.answer_len);
     let has_ended = Notify::new();
     let reading = async {
-        let rest = D::quiesce(&mut aside, cancelled).await;
+        let rest = D::quiesce(&mut channel, cancelled).await;
         has_ended.notify_one();
         rest.ok()
     };
     let cancelling = cancel_until(dialect, gate, &has_ended);
     tokio::select! {
-        (rest, is_calm) = async { tokio::join!(reading, cancelling) } => Some((rest?, is_calm)),
-        () = lapsed(lapse) => None,
+        (rest, no_cancel_pending) = async { tokio::join!(reading, cancelling) } => Some((rest?, no_cancel_pending)),
+        () = expired(expiry) => None,
         () = batch_overdue(dialect), if has_batch => {
             session.is_overdue = true;
             None
@@ -186,12 +196,12 @@ async fn quiesce<D: Transactional>(
 }
 
 /// A refusal would tell the client that its cancelled statement had no effect.
-fn with_effect(failure: &Failure, effect: Effect) -> Failure {
+fn with_effect(failure: &TransactionRefusal, effect: StatementOutcome) -> TransactionRefusal {
     let (reason, text) = effect.error(failure.reason, failure.text.to_string(), "transaction");
-    Failure {
+    TransactionRefusal {
         reason,
         text: text.into(),
-        is_told: false,
+        is_reported: false,
     }
 }
 

@@ -3,20 +3,20 @@
 use std::sync::Arc;
 
 use crate::base::Reason;
-use crate::decide::rules::database::{Label, Login};
+use crate::decide::rules::database::{DatabaseLogin, LoginLabel};
 use crate::gate::admission::Refusal;
-use crate::protocols::sql::holder::Holder;
-use crate::protocols::sql::link::End;
+use crate::protocols::sql::connections::SqlSessionEnd;
+use crate::protocols::sql::holder::SqlHolder;
 use crate::protocols::sql::names::{SessionNames, is_guard_switch, not_read, shown};
-use crate::protocols::sql::transaction::Transactional;
-use crate::wire::sql::Names;
-use crate::wire::steps::{Listed, Message, Set, Step};
+use crate::protocols::sql::transaction::TransactionDialect;
+use crate::wire::sql::ReservedNames;
+use crate::wire::steps::{HarmlessStatements, MessageSteps, SetOperation, SqlStep};
 
 /// The present transaction of a session. Outside a transaction, it is the next one.
 #[derive(Debug)]
-pub(crate) struct Transaction {
+pub(crate) struct SqlTransaction {
     names: SessionNames,
-    phase: Phase,
+    phase: TransactionPhase,
     /// The client has begun it, although the server may not have got that yet.
     pub(super) is_open: bool,
     /// The gate's names that it has set, with their values.
@@ -24,43 +24,43 @@ pub(crate) struct Transaction {
     /// The settings of the login, while presented values stand among them.
     settings: Option<Vec<(Vec<u8>, Vec<u8>)>>,
     /// What the server may have done before the token.
-    sent: Past,
+    sent: TransactionHistory,
     /// The same for the messages that the server has not got yet.
-    queued: Past,
+    queued: TransactionHistory,
     /// The last statement ends it if it succeeds, even if the server then reports an open transaction.
     is_replaced: bool,
 }
 
 #[derive(Debug)]
-enum Phase {
+enum TransactionPhase {
     /// It has done no work, so it needs no fence.
     Empty,
     /// Its fences are fixed, and bind all of its messages.
     Bound { has_worked: bool },
     /// The gate has rolled it back. The server has an empty transaction in its place.
-    Refused(Failure),
+    Refused(TransactionRefusal),
     /// There is no transaction, and the client's next message gets this error.
-    Owing(Failure),
+    Owing(TransactionRefusal),
 }
 
 /// A refusal that a client gets as an ordinary error.
 #[derive(Clone, Debug)]
-pub(crate) struct Failure {
+pub(crate) struct TransactionRefusal {
     pub reason: Reason,
     pub text: Arc<str>,
     /// The client has got an error in this transaction.
-    pub is_told: bool,
+    pub is_reported: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Past {
+struct TransactionHistory {
     has_snapshot: bool,
-    trace: Trace,
+    restart_loss: RestartLoss,
 }
 
 /// What would be lost if a transaction began again. Each kind may include those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub(crate) enum Trace {
+pub(crate) enum RestartLoss {
     #[default]
     None,
     /// Values of the gate's names.
@@ -70,39 +70,42 @@ pub(crate) enum Trace {
 }
 
 /// Names with their values.
-type Values = [(Vec<u8>, Vec<u8>)];
+type PresentedValues = [(Vec<u8>, Vec<u8>)];
 
 /// What happens to a message.
 #[derive(Debug)]
-pub(crate) enum Handling {
+pub(crate) enum MessageHandling {
     /// It changes no data, and goes to the server as it is.
     Harmless,
     /// It goes to the server under the transaction's fences.
     Fenced { works: bool },
     /// It gets this error. With `ends`, the transaction is over after that.
-    Fails { failure: Failure, ends: bool },
+    Fails { failure: TransactionRefusal, ends: bool },
     /// It presents something, and no transaction is open.
     Outside(Refusal),
     /// It has the token, but the server may have taken a snapshot without waiting for older writes.
     Late,
 }
 
-impl Transaction {
-    pub(super) fn new<D: Transactional>(holder: &Holder<'_, D>) -> Transaction {
-        Transaction {
+impl SqlTransaction {
+    pub(super) fn new<D: TransactionDialect>(holder: &SqlHolder<'_, D>) -> SqlTransaction {
+        SqlTransaction {
             names: SessionNames::new(holder, D::TOKEN),
-            phase: Phase::Empty,
+            phase: TransactionPhase::Empty,
             is_open: false,
             presented: Vec::new(),
             settings: None,
-            sent: Past::default(),
-            queued: Past::default(),
+            sent: TransactionHistory::default(),
+            queued: TransactionHistory::default(),
             is_replaced: false,
         }
     }
 
     /// The gate's names, and the rule's own harmless statements.
-    pub fn known<D: Transactional>(&mut self, holder: &Holder<'_, D>) -> (&Names, &Listed) {
+    pub fn known<D: TransactionDialect>(
+        &mut self,
+        holder: &SqlHolder<'_, D>,
+    ) -> (&ReservedNames, &HarmlessStatements) {
         self.names.with_harmless(holder)
     }
 
@@ -116,13 +119,13 @@ impl Transaction {
     }
 
     pub fn is_bound(&self) -> bool {
-        matches!(self.phase, Phase::Bound { .. })
+        matches!(self.phase, TransactionPhase::Bound { .. })
     }
 
     /// The error for the client's next message, whatever that is.
-    pub fn owed(&self) -> Option<&Failure> {
+    pub fn owed(&self) -> Option<&TransactionRefusal> {
         match &self.phase {
-            Phase::Owing(failure) => Some(failure),
+            TransactionPhase::Owing(failure) => Some(failure),
             _ => None,
         }
     }
@@ -131,113 +134,122 @@ impl Transaction {
     ///
     /// # Errors
     /// The message is refused.
-    pub fn decide<D: Transactional>(
+    pub fn decide<D: TransactionDialect>(
         &mut self,
-        holder: &mut Holder<'_, D>,
-        message: &Message,
-    ) -> Result<Handling, End> {
+        holder: &mut SqlHolder<'_, D>,
+        message: &MessageSteps,
+    ) -> Result<MessageHandling, SqlSessionEnd> {
         if let Some(course) = self.after_refusal(message) {
             return Ok(course);
         }
         let (mut past, mut works) = (self.queued, false);
         let steps = match message {
-            Message::Runs(steps) => &steps[..],
-            Message::Hides(name) => {
-                holder.object(Refusal::new(Reason::NotAllowed, hidden::<D>(name)))?;
-                &[Step::Work]
+            MessageSteps::Runs(steps) => &steps[..],
+            MessageSteps::Hides(name) => {
+                holder.refuse_if_enforced(Refusal::new(Reason::NotAllowed, hidden::<D>(name)))?;
+                &[SqlStep::Work]
             }
-            Message::Detaches => {
-                holder.object(Refusal::new(Reason::NotAllowed, TWO_PHASES))?;
-                &[Step::Work]
+            MessageSteps::Detaches => {
+                holder.refuse_if_enforced(Refusal::new(Reason::NotAllowed, TWO_PHASES))?;
+                &[SqlStep::Work]
             }
-            Message::Prepares(steps) => {
-                let reads = |step: &Step| matches!(step, Step::Read | Step::Listed(_) | Step::Work);
+            MessageSteps::Prepares(steps) => {
+                let reads =
+                    |step: &SqlStep| matches!(step, SqlStep::Read | SqlStep::Listed(_) | SqlStep::Work);
                 past.has_snapshot |= D::PREPARING_READS && steps.iter().any(reads);
                 &[]
             }
-            Message::Nothing => &[],
+            MessageSteps::Nothing => &[],
         };
         for step in steps {
             match step {
-                Step::Begin => self.is_open = true,
-                Step::Commit | Step::Rollback => self.is_open = false,
-                Step::ImplicitCommit => {}
-                Step::Setting => past.trace = past.trace.max(Trace::Settings),
-                Step::Listed(entry) if !self.known(holder).1.covers(entry) => works = true,
-                Step::Read | Step::Listed(_) => (past.has_snapshot, past.trace) = (true, Trace::Read),
-                Step::Sets(set) => {
+                SqlStep::Begin => self.is_open = true,
+                SqlStep::Commit | SqlStep::Rollback => self.is_open = false,
+                SqlStep::ImplicitCommit => {}
+                SqlStep::Setting => past.restart_loss = past.restart_loss.max(RestartLoss::Settings),
+                SqlStep::Listed(entry) if !self.known(holder).1.covers(entry) => works = true,
+                SqlStep::Read | SqlStep::Listed(_) => {
+                    (past.has_snapshot, past.restart_loss) = (true, RestartLoss::Read)
+                }
+                SqlStep::Sets(set) => {
                     match self.present(holder, set) {
                         Err(refusal) if !self.is_open => {
-                            return Ok(Handling::Outside(refusal));
+                            return Ok(MessageHandling::Outside(refusal));
                         }
-                        Err(refusal) => holder.object(refusal)?,
+                        Err(refusal) => holder.refuse_if_enforced(refusal)?,
                         Ok(()) => {}
                     }
-                    past.trace = past.trace.max(self.trace_of(set));
+                    past.restart_loss = past.restart_loss.max(self.restart_loss_of(set));
                 }
-                Step::Work => works = true,
+                SqlStep::Work => works = true,
             }
         }
         self.is_replaced = D::CHAINS_UNASKED
             && match steps {
-                [Step::Commit | Step::Rollback] => true,
-                [Step::ImplicitCommit, Step::Begin] => {
-                    matches!(self.phase, Phase::Bound { has_worked: true })
+                [SqlStep::Commit | SqlStep::Rollback] => true,
+                [SqlStep::ImplicitCommit, SqlStep::Begin] => {
+                    matches!(self.phase, TransactionPhase::Bound { has_worked: true })
                 }
                 _ => false,
             };
         if self.is_bound() {
-            return Ok(Handling::Fenced { works });
+            return Ok(MessageHandling::Fenced { works });
         }
         let has_all = || holder.rule().is_some_and(|rule| rule.has_all(holder.login()));
         if !works && (self.presented.is_empty() || !has_all()) {
             self.queued = past;
-            return Ok(Handling::Harmless);
+            return Ok(MessageHandling::Harmless);
         }
         Ok(
             match self.sent.has_snapshot && holder.has_token() && holder.is_enforced() {
-                true => Handling::Late,
-                false => Handling::Fenced { works },
+                true => MessageHandling::Late,
+                false => MessageHandling::Fenced { works },
             },
         )
     }
 
     /// Only a rollback leads out of a refused transaction without an error.
-    fn after_refusal(&mut self, message: &Message) -> Option<Handling> {
-        let (Phase::Refused(failure) | Phase::Owing(failure)) = &self.phase else {
+    fn after_refusal(&mut self, message: &MessageSteps) -> Option<MessageHandling> {
+        let (TransactionPhase::Refused(failure) | TransactionPhase::Owing(failure)) = &self.phase else {
             return None;
         };
         let (failure, ends) = match message {
-            Message::Nothing => return Some(Handling::Harmless),
+            MessageSteps::Nothing => return Some(MessageHandling::Harmless),
             _ if self.owed().is_some() => (failure, false),
-            Message::Prepares(steps) if matches!(steps[..], [Step::Commit | Step::Rollback, ..]) => {
-                return Some(Handling::Harmless);
+            MessageSteps::Prepares(steps)
+                if matches!(steps[..], [SqlStep::Commit | SqlStep::Rollback, ..]) =>
+            {
+                return Some(MessageHandling::Harmless);
             }
-            Message::Runs(steps) => match steps[..] {
-                [Step::ImplicitCommit, ..] if !failure.is_told => (failure, false),
-                [Step::Rollback | Step::ImplicitCommit, ..] => {
-                    self.phase = Phase::Empty;
+            MessageSteps::Runs(steps) => match steps[..] {
+                [SqlStep::ImplicitCommit, ..] if !failure.is_reported => (failure, false),
+                [SqlStep::Rollback | SqlStep::ImplicitCommit, ..] => {
+                    self.phase = TransactionPhase::Empty;
                     return None;
                 }
-                [Step::Commit, Step::Begin, ..] => (failure, false),
-                [Step::Commit, ..] => (failure, true),
+                [SqlStep::Commit, SqlStep::Begin, ..] => (failure, false),
+                [SqlStep::Commit, ..] => (failure, true),
                 _ => (failure, false),
             },
-            Message::Prepares(_) | Message::Hides(_) | Message::Detaches => (failure, false),
+            MessageSteps::Prepares(_) | MessageSteps::Hides(_) | MessageSteps::Detaches => (failure, false),
         };
         let failure = failure.clone();
-        Some(Handling::Fails { failure, ends })
+        Some(MessageHandling::Fails { failure, ends })
     }
 
     /// Takes the value of one of the gate's names. Other names pass.
-    fn present<D: Transactional>(&mut self, holder: &mut Holder<'_, D>, set: &Set) -> Result<(), Refusal> {
+    fn present<D: TransactionDialect>(
+        &mut self,
+        holder: &mut SqlHolder<'_, D>,
+        set: &SetOperation,
+    ) -> Result<(), Refusal> {
         let Some(name) = set.name.text().filter(|name| self.names.of(holder).has(name)) else {
             return Ok(());
         };
         let refuse = |reason, why: &str| Err(Refusal::new(reason, format!("{} {why}", shown(name))));
         let is_same = |other: &[u8]| other.eq_ignore_ascii_case(name);
         let rule = holder.rule();
-        let is_read = Label::named(name).is_some()
+        let is_read = LoginLabel::named(name).is_some()
             || is_guard_switch(name)
             || rule.is_some_and(|rule| rule.is_fence_list(name))
             || rule.is_some_and(|rule| rule.settings().any(|(read, _)| is_same(read.as_bytes())));
@@ -247,7 +259,7 @@ impl Transaction {
         if !set.is_local.is_true() {
             return refuse(
                 Reason::NotAllowed,
-                &format!("belongs to one transaction; {}", D::CURE),
+                &format!("belongs to one transaction; {}", D::HINT),
             );
         }
         // A migration may turn the guard on again. Flyway does that by itself, with a null.
@@ -272,7 +284,7 @@ impl Transaction {
             None => {}
         }
         // The usual name stands for the first token, whatever name the rule reads.
-        let edit = |login: &mut Login| match is_read {
+        let edit = |login: &mut DatabaseLogin| match is_read {
             true => {
                 login.settings.retain(|(other, _)| !is_same(other));
                 login.settings.push((name.to_vec(), value.to_vec()));
@@ -294,58 +306,62 @@ impl Transaction {
         Ok(())
     }
 
-    fn trace_of(&self, set: &Set) -> Trace {
+    fn restart_loss_of(&self, set: &SetOperation) -> RestartLoss {
         let is_same = |(name, value): &(Vec<u8>, Vec<u8>)| {
             set.name.text() == Some(name) && set.value.text() == Some(value)
         };
         match set.is_local.is_true() && self.presented.iter().any(is_same) {
-            true => Trace::Presented,
-            false => Trace::Settings,
+            true => RestartLoss::Presented,
+            false => RestartLoss::Settings,
         }
     }
 
     /// What the server has done for the transaction, and the values that the transaction has presented.
-    pub fn trace(&self) -> (Trace, &Values) {
-        (self.sent.trace, &self.presented)
+    pub fn restart_loss(&self) -> (RestartLoss, &PresentedValues) {
+        (self.sent.restart_loss, &self.presented)
     }
 
     /// The values that the transaction has presented.
-    pub fn presented(&self) -> &Values {
+    pub fn presented(&self) -> &PresentedValues {
         &self.presented
     }
 
     /// A message goes to the server under the transaction's fences.
     pub(super) fn bind(&mut self, works: bool) {
-        let has_worked = works || matches!(self.phase, Phase::Bound { has_worked: true });
-        self.phase = Phase::Bound { has_worked };
+        let has_worked = works || matches!(self.phase, TransactionPhase::Bound { has_worked: true });
+        self.phase = TransactionPhase::Bound { has_worked };
     }
 
     /// The server may have got all messages so far.
-    pub(super) fn note_written(&mut self) {
+    pub(super) fn record_written(&mut self) {
         self.sent = self.queued;
     }
 
     /// Whether the transaction could begin again, and its client would notice nothing.
     pub fn can_begin_again(&self) -> bool {
-        self.sent.trace == Trace::None
+        self.sent.restart_loss == RestartLoss::None
     }
 
     /// The next statement will see all that is committed by then.
-    pub fn note_no_snapshot(&mut self) {
+    pub fn record_no_snapshot(&mut self) {
         (self.sent.has_snapshot, self.queued.has_snapshot) = (false, false);
     }
 
-    /// The client has got the error of [`Handling::Fails`].
-    pub fn note_told(&mut self) {
+    /// The client has got the error of [`MessageHandling::Fails`].
+    pub fn record_reported(&mut self) {
         match &mut self.phase {
-            Phase::Refused(failure) => failure.is_told = true,
-            Phase::Owing(_) => self.phase = Phase::Empty,
-            Phase::Empty | Phase::Bound { .. } => {}
+            TransactionPhase::Refused(failure) => failure.is_reported = true,
+            TransactionPhase::Owing(_) => self.phase = TransactionPhase::Empty,
+            TransactionPhase::Empty | TransactionPhase::Bound { .. } => {}
         }
     }
 
     /// The server has answered everything. `is_open` is its status, or `None` if the last answer had none.
-    pub(super) fn note_rest<D: Transactional>(&mut self, holder: &mut Holder<'_, D>, is_open: Option<bool>) {
+    pub(super) fn record_rest<D: TransactionDialect>(
+        &mut self,
+        holder: &mut SqlHolder<'_, D>,
+        is_open: Option<bool>,
+    ) {
         let is_replaced = std::mem::take(&mut self.is_replaced);
         let Some(is_open) = is_open else { return };
         if (!is_open || is_replaced) && self.owed().is_none() {
@@ -355,35 +371,46 @@ impl Transaction {
     }
 
     /// The gate has ended the transaction. `lasts` says that the client still takes it for open.
-    pub(super) fn refuse<D: Transactional>(
+    pub(super) fn refuse<D: TransactionDialect>(
         &mut self,
-        holder: &mut Holder<'_, D>,
-        failure: Option<Failure>,
+        holder: &mut SqlHolder<'_, D>,
+        failure: Option<TransactionRefusal>,
         lasts: bool,
     ) {
         self.end(holder);
         self.is_open = lasts;
-        self.phase = failure.map_or(Phase::Empty, if lasts { Phase::Refused } else { Phase::Owing });
+        self.phase = failure.map_or(
+            TransactionPhase::Empty,
+            if lasts {
+                TransactionPhase::Refused
+            } else {
+                TransactionPhase::Owing
+            },
+        );
     }
 
     /// Nothing of the transaction counts any more.
-    pub(super) fn end<D: Transactional>(&mut self, holder: &mut Holder<'_, D>) {
+    pub(super) fn end<D: TransactionDialect>(&mut self, holder: &mut SqlHolder<'_, D>) {
         if let Some(settings) = self.settings.take() {
             holder.edit_login(|login| (login.settings, login.renewed) = (settings, None));
         }
         holder.stop_watching();
         // An idle connection keeps no memory for them.
         self.presented = Vec::new();
-        (self.phase, self.sent, self.queued) = (Phase::Empty, Past::default(), Past::default());
+        (self.phase, self.sent, self.queued) = (
+            TransactionPhase::Empty,
+            TransactionHistory::default(),
+            TransactionHistory::default(),
+        );
         self.is_replaced = false;
     }
 }
 
-fn hidden<D: Transactional>(name: &[u8]) -> String {
+fn hidden<D: TransactionDialect>(name: &[u8]) -> String {
     format!(
         "fencegate can't read the value that this statement gives {}; {}",
         shown(name),
-        D::CURE
+        D::HINT
     )
 }
 

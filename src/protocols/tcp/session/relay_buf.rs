@@ -3,27 +3,27 @@
 
 use std::io;
 
-use crate::base::Buf;
-use crate::gate::upstream::{Conn, Sent};
+use crate::base::ByteBuf;
+use crate::gate::upstream::{SendOutcome, UpstreamConn};
 use crate::marks::keeper::Flight;
-use crate::net::{SplicePipe, Stream};
+use crate::net::{NetStream, SplicePipe};
 
 /// One direction's bytes.
 #[derive(Debug, Default)]
 pub struct RelayBuf {
-    buf: Buf,
+    buf: ByteBuf,
     /// While there is one, the buffer is empty.
     pipe: Option<SplicePipe>,
     /// The system has refused a pipe.
-    without: bool,
+    is_pipe_refused: bool,
 }
 
 /// The largest buffer. A stream that fills it gets a pipe, if possible. So two such buffers, and those of
 /// TLS, are all the memory that a session needs.
 const BUF_BYTES_MAX: usize = 32 * 1024;
 
-impl From<Buf> for RelayBuf {
-    fn from(buf: Buf) -> RelayBuf {
+impl From<ByteBuf> for RelayBuf {
+    fn from(buf: ByteBuf) -> RelayBuf {
         RelayBuf {
             buf,
             ..RelayBuf::default()
@@ -44,15 +44,15 @@ impl RelayBuf {
     }
 
     /// Gives the buffer back, if it is empty.
-    pub fn rest(&mut self) {
+    pub fn release(&mut self) {
         if self.is_empty() {
-            (self.pipe, self.without) = (None, false);
+            (self.pipe, self.is_pipe_refused) = (None, false);
             self.buf.release();
         }
     }
 
     /// One read from a client. All earlier bytes must have been taken.
-    pub fn read_client(&mut self, client: &mut Stream) -> io::Result<usize> {
+    pub fn read_client(&mut self, client: &mut NetStream) -> io::Result<usize> {
         if let Some(pipe) = &mut self.pipe {
             return pipe.fill(client, usize::MAX);
         }
@@ -61,7 +61,7 @@ impl RelayBuf {
     }
 
     /// The same from the backend.
-    pub fn read_backend(&mut self, conn: &mut Conn) -> io::Result<usize> {
+    pub fn read_backend(&mut self, conn: &mut UpstreamConn) -> io::Result<usize> {
         if let Some(pipe) = &mut self.pipe {
             return pipe.fill(conn.stream(), usize::MAX);
         }
@@ -70,14 +70,19 @@ impl RelayBuf {
     }
 
     /// One write to the backend.
-    pub fn carry(&mut self, conn: &mut Conn, flight: &mut Flight<'_>, client: Option<&Stream>) -> Sent {
+    pub fn write_backend(
+        &mut self,
+        conn: &mut UpstreamConn,
+        flight: &mut Flight<'_>,
+        client: Option<&NetStream>,
+    ) -> SendOutcome {
         if let Some(pipe) = &mut self.pipe {
             return conn.pour(flight, pipe);
         }
         let full = self.is_full();
         let sent = conn.carry(flight, &mut self.buf);
         if full
-            && matches!(sent, Sent::All)
+            && matches!(sent, SendOutcome::All)
             && let Some(client) = client
         {
             self.grow(client, conn.stream());
@@ -86,7 +91,7 @@ impl RelayBuf {
     }
 
     /// One write to the client.
-    pub fn give(&mut self, client: &mut Stream, backend: &Stream) -> io::Result<usize> {
+    pub fn write_client(&mut self, client: &mut NetStream, backend: &NetStream) -> io::Result<usize> {
         if let Some(pipe) = &mut self.pipe {
             return pipe.pour(client);
         }
@@ -105,10 +110,10 @@ impl RelayBuf {
 
     /// Makes more room. A read has filled the buffer, and all of it was taken, so this is probably a long
     /// stream.
-    fn grow(&mut self, from: &Stream, to: &Stream) {
-        if self.buf.capacity() >= BUF_BYTES_MAX && !self.without {
+    fn grow(&mut self, from: &NetStream, to: &NetStream) {
+        if self.buf.capacity() >= BUF_BYTES_MAX && !self.is_pipe_refused {
             self.pipe = SplicePipe::between(from, to);
-            self.without = self.pipe.is_none();
+            self.is_pipe_refused = self.pipe.is_none();
         }
         match self.pipe {
             Some(_) => drop(self.buf.take_room()),

@@ -2,12 +2,12 @@
 
 use std::time::Instant;
 
-use super::{Down, Session, Up};
+use super::{TcpSession, ToBackendState, ToClientState};
 use crate::base::Reason;
 use crate::marks::keeper::{ClosedSession, Flight};
 use crate::observe::paced;
 use crate::protocols::tcp::backend::AfterClose;
-use crate::protocols::tcp::{Settings, Subject};
+use crate::protocols::tcp::{TcpSessionContext, TcpSettings};
 
 /// When the backend has closed its side.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -20,20 +20,25 @@ pub(super) enum StoreEnd {
     Early,
 }
 
-impl Session<'_, '_> {
+impl TcpSession<'_, '_> {
     /// The backend has just closed its side.
     pub(super) fn take_store_end(&mut self) {
-        let end = match self.up {
+        let end = match self.to_backend {
             // The backend can't have read an end that still waits in our kernel.
-            Up::Ended(_) if !self.conn.has_unsent() => StoreEnd::AfterOurs,
-            Up::Open if self.outbox.is_empty() && self.conn.has_delivered_all() => StoreEnd::First,
-            Up::Open | Up::Ending | Up::Ended(_) | Up::Refused => StoreEnd::Early,
+            ToBackendState::Ended(_) if !self.conn.has_unsent() => StoreEnd::AfterOurs,
+            ToBackendState::Open if self.outbox.is_empty() && self.conn.has_delivered_all() => {
+                StoreEnd::First
+            }
+            ToBackendState::Open
+            | ToBackendState::Ending
+            | ToBackendState::Ended(_)
+            | ToBackendState::Refused => StoreEnd::Early,
         };
-        self.down = Down::Ended(end);
-        if end == StoreEnd::First && self.subject.gate.is_still(store_may_close) {
+        self.to_client = ToClientState::Ended(end);
+        if end == StoreEnd::First && self.context.gate.holds_across_reloads(store_may_close) {
             // The flight ends now, so no later byte of the client may reach the backend.
             let _may_be_gone = self.conn.end_writes();
-            self.up = Up::Ended(Instant::now());
+            self.to_backend = ToBackendState::Ended(Instant::now());
             self.watch = None;
             if let Some(flight) = self.flight.take() {
                 flight.settle();
@@ -44,7 +49,9 @@ impl Session<'_, '_> {
     /// Both sides have ended.
     pub(super) fn end_flight(&self, flight: Flight<'_>, end: StoreEnd) {
         let reason = match end {
-            StoreEnd::AfterOurs if self.subject.gate.is_still(trusts_close) => return flight.settle(),
+            StoreEnd::AfterOurs if self.context.gate.holds_across_reloads(trusts_close) => {
+                return flight.settle();
+            }
             StoreEnd::AfterOurs => "after-close",
             // It may have closed its side before it had read everything.
             StoreEnd::First | StoreEnd::Early => {
@@ -52,19 +59,19 @@ impl Session<'_, '_> {
                 Reason::UpstreamFailed.as_str()
             }
         };
-        end.explain_doubt(self.subject, &flight);
-        self.subject.lose(flight, reason);
+        end.explain_doubt(self.context, &flight);
+        self.context.lose(flight, reason);
     }
 }
 
 impl StoreEnd {
     /// Tells operators which key decides about the doubt that this flight is going to leave.
-    pub(super) fn explain_doubt(self, subject: &Subject<'_>, flight: &Flight<'_>) {
+    pub(super) fn explain_doubt(self, context: &TcpSessionContext<'_>, flight: &Flight<'_>) {
         if !flight.is_fenced_write() || !flight.is_committed() {
             return;
         }
-        let gate = subject.gate;
-        let closed = match (self, gate.is_still(trusts_close)) {
+        let gate = context.gate;
+        let closed = match (self, gate.holds_across_reloads(trusts_close)) {
             (StoreEnd::Early, _) | (StoreEnd::AfterOurs, true) => return,
             (StoreEnd::First | StoreEnd::AfterOurs, false) => ClosedSession::Distrusted,
             (StoreEnd::First, true) => ClosedSession::ByStoreFirst,
@@ -73,20 +80,20 @@ impl StoreEnd {
             paced!(
                 warn,
                 listener = &*gate.listener.name,
-                resource = subject.scratch.claim(0).map(|claim| claim.resource),
+                resource = context.scratch.claim(0).map(|claim| claim.resource),
                 "new holders wait for settle_after: {closed}"
             );
         }
-        let resources = subject.scratch.claims.enforced().map(|claim| claim.resource);
+        let resources = context.scratch.claims.enforced().map(|claim| claim.resource);
         let keeper = gate.current_keeper.get();
-        keeper.tell_closed(resources, gate.settle_after(), closed);
+        keeper.report_closed(resources, gate.settle_after(), closed);
     }
 }
 
-fn trusts_close(settings: &Settings) -> bool {
+fn trusts_close(settings: &TcpSettings) -> bool {
     settings.keys.upstream.after_close == AfterClose::Settled
 }
 
-fn store_may_close(settings: &Settings) -> bool {
+fn store_may_close(settings: &TcpSettings) -> bool {
     settings.keys.upstream.store_may_close
 }

@@ -7,26 +7,26 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::futures::Notified;
 
-use super::{Session, Stop, Up};
+use super::{TcpRelayError, TcpSession, ToBackendState};
 use crate::base::Reason;
-use crate::marks::keeper::{Cut, Work};
-use crate::net::Stream;
+use crate::marks::keeper::{FlightCut, WorkKind};
+use crate::net::NetStream;
 use crate::observe::CutReason;
 
 /// What ended a wait.
-enum Woken {
+enum TcpWakeup {
     /// Bytes can be moved, or a stop has begun.
     Ready,
     /// A fence of the flight has shut.
     Shut,
     /// This instance is no longer the owner.
-    Disowned,
-    Late(Late),
+    NotOwner,
+    TimedOut(TcpTimer),
 }
 
 /// Which deadline is over.
 #[derive(Clone, Copy)]
-enum Late {
+enum TcpTimer {
     /// There was none.
     Never,
     /// Nothing has moved for [`QUIET`].
@@ -44,17 +44,17 @@ const QUIET: Duration = Duration::from_secs(1);
 /// For waits without a deadline.
 const FAR: Duration = Duration::from_secs(3600);
 
-impl Session<'_, '_> {
+impl TcpSession<'_, '_> {
     /// Waits, because no bytes can be moved now.
-    pub(super) async fn wait(&mut self, mut closing: Pin<&mut Notified<'_>>) -> Result<(), Stop> {
+    pub(super) async fn wait(&mut self, mut closing: Pin<&mut Notified<'_>>) -> Result<(), TcpRelayError> {
         if let Some(flight) = &mut self.flight {
             flight.count_as(if self.resting {
-                Work::IdleWrite
+                WorkKind::IdleWrite
             } else {
-                Work::SessionWrite
+                WorkKind::SessionWrite
             });
-            if self.lapse.is_none() {
-                self.lapse = flight.lapse_waiter();
+            if self.expiry_waiter.is_none() {
+                self.expiry_waiter = flight.expiry_waiter();
             }
             let committed = flight.is_committed();
             let watches = self.watch.is_some() && self.watched_as == committed;
@@ -63,22 +63,22 @@ impl Session<'_, '_> {
             }
         }
         let is_at_rest = self.resting && self.outbox.is_empty() && self.reply.is_empty();
-        self.subject.tracked.set_at_rest(is_at_rest);
-        if is_at_rest && !self.stopped && self.subject.tracked.must_close_at_rest() {
-            return self.late(Late::Stopping);
+        self.context.tracked.set_idle(is_at_rest);
+        if is_at_rest && !self.stopped && self.context.tracked.must_close_when_idle() {
+            return self.on_timeout(TcpTimer::Stopping);
         }
         if self.resting {
-            self.outbox.rest();
-            self.reply.rest();
+            self.outbox.release();
+            self.reply.release();
         }
-        self.stopping = self.subject.gate.phase.is_closed();
-        let (deadline, late) = self.deadline();
-        let woken = poll_fn(|cx| self.poll_wait(cx, deadline, late, closing.as_mut())).await;
+        self.stopping = self.context.gate.phase.is_closed();
+        let (deadline, timer) = self.deadline();
+        let woken = poll_fn(|cx| self.poll_wait(cx, deadline, timer, closing.as_mut())).await;
         match (woken, &self.flight) {
-            (Woken::Ready, _) | (Woken::Shut | Woken::Disowned, None) => Ok(()),
-            (Woken::Shut, Some(flight)) => self.cut(flight.cut()),
-            (Woken::Disowned, Some(_)) => self.cut(Cut::NotOwner),
-            (Woken::Late(late), _) => self.late(late),
+            (TcpWakeup::Ready, _) | (TcpWakeup::Shut | TcpWakeup::NotOwner, None) => Ok(()),
+            (TcpWakeup::Shut, Some(flight)) => self.cut(flight.cut()),
+            (TcpWakeup::NotOwner, Some(_)) => self.cut(FlightCut::NotOwner),
+            (TcpWakeup::TimedOut(timer), _) => self.on_timeout(timer),
         }
     }
 
@@ -86,19 +86,19 @@ impl Session<'_, '_> {
         &mut self,
         cx: &mut Context<'_>,
         deadline: Instant,
-        late: Late,
+        timer: TcpTimer,
         closing: Pin<&mut Notified<'_>>,
-    ) -> Poll<Woken> {
+    ) -> Poll<TcpWakeup> {
         if let Some(watch) = &mut self.watch
             && watch.poll_shut(cx).is_ready()
         {
-            return Poll::Ready(Woken::Shut);
+            return Poll::Ready(TcpWakeup::Shut);
         }
         if self.flight.is_some()
-            && let Some(lapse) = &mut self.lapse
-            && lapse.poll_lapsed(cx).is_ready()
+            && let Some(expiry) = &mut self.expiry_waiter
+            && expiry.poll_expired(cx).is_ready()
         {
-            return Poll::Ready(Woken::Disowned);
+            return Poll::Ready(TcpWakeup::NotOwner);
         }
         let mut ready = self.open.is_some_and(|open| open.poll_outdated(cx).is_ready());
         if let Some(client) = &self.client {
@@ -111,37 +111,40 @@ impl Session<'_, '_> {
         // The next wait then has another deadline.
         ready |= !self.stopping && closing.poll(cx).is_ready();
         if ready {
-            return Poll::Ready(Woken::Ready);
+            return Poll::Ready(TcpWakeup::Ready);
         }
-        self.alarm.poll(cx, deadline).map(|()| Woken::Late(late))
+        self.alarm.poll(cx, deadline).map(|()| TcpWakeup::TimedOut(timer))
     }
 
     /// The first deadline.
-    fn deadline(&self) -> (Instant, Late) {
-        let mut first = (Instant::now() + FAR, Late::Never);
-        let mut sooner = |at: Instant, late| {
+    fn deadline(&self) -> (Instant, TcpTimer) {
+        let mut first = (Instant::now() + FAR, TcpTimer::Never);
+        let mut sooner = |at: Instant, timer| {
             if at < first.0 {
-                first = (at, late);
+                first = (at, timer);
             }
         };
-        if let Up::Ended(at) = self.up
+        if let ToBackendState::Ended(at) = self.to_backend
             && (self.client.is_none() || self.stopped)
         {
             // While the listener closes, the backend's time begins again with each byte that it sends.
             let since = if self.stopped { at.max(self.moved_at) } else { at };
-            sooner(since + self.subject.gate.settle_after(), Late::Silent);
+            sooner(since + self.context.gate.settle_after(), TcpTimer::Silent);
         }
         if !self.resting {
-            sooner(self.moved_at + QUIET, Late::Quiet);
+            sooner(self.moved_at + QUIET, TcpTimer::Quiet);
         }
-        if let Some(idle_timeout) = self.subject.gate.settings.keys.limits.idle_timeout {
+        if let Some(idle_timeout) = self.context.gate.settings.keys.limits.idle_timeout {
             let at = self.backend_reader.deadline(self.moved_at + idle_timeout);
-            sooner(self.client_reader.deadline(at), Late::Idle);
+            sooner(self.client_reader.deadline(at), TcpTimer::Idle);
         }
-        if let (Some(since), false) = (self.subject.gate.phase.closed_at(), self.stopped) {
-            sooner(since + self.subject.gate.session_patience(), Late::Stopping);
+        if let (Some(since), false) = (self.context.gate.phase.closed_at(), self.stopped) {
+            sooner(
+                since + self.context.gate.session_grace_period(),
+                TcpTimer::Stopping,
+            );
             if self.outbox.is_empty() && self.reply.is_empty() {
-                sooner(self.moved_at.max(since) + QUIET, Late::Stopping);
+                sooner(self.moved_at.max(since) + QUIET, TcpTimer::Stopping);
             }
         }
         first
@@ -149,9 +152,9 @@ impl Session<'_, '_> {
 
     /// Whether one side may still be reading, although nothing could be moved.
     fn still_reads(&mut self) -> bool {
-        let client = self.client.as_ref().and_then(Stream::tcp_info);
+        let client = self.client.as_ref().and_then(NetStream::tcp_info);
         let backend = self.conn.stream().tcp_info();
-        self.subject
+        self.context
             .gate
             .settings
             .keys
@@ -163,33 +166,33 @@ impl Session<'_, '_> {
             })
     }
 
-    fn late(&mut self, late: Late) -> Result<(), Stop> {
-        match late {
-            Late::Never => Ok(()),
-            Late::Quiet => {
+    fn on_timeout(&mut self, timer: TcpTimer) -> Result<(), TcpRelayError> {
+        match timer {
+            TcpTimer::Never => Ok(()),
+            TcpTimer::Quiet => {
                 self.resting = true;
                 Ok(())
             }
-            Late::Silent => {
+            TcpTimer::Silent => {
                 let why = "the store did not close its side within settle_after".into();
-                Err(Stop::Broken(Reason::UpstreamTimeout, why))
+                Err(TcpRelayError::Broken(Reason::UpstreamTimeout, why))
             }
-            Late::Idle if self.still_reads() => Ok(()),
-            Late::Idle if self.client.is_some() => {
-                CutReason::Idle.log(&self.subject.gate.listener.name, self.subject.who.client());
+            TcpTimer::Idle if self.still_reads() => Ok(()),
+            TcpTimer::Idle if self.client.is_some() => {
+                CutReason::Idle.log(&self.context.gate.listener.name, self.context.origin.client());
                 self.moved_at = Instant::now();
                 self.drop_client();
                 Ok(())
             }
-            Late::Idle => {
+            TcpTimer::Idle => {
                 let why = "neither side sent data within idle_timeout".into();
-                Err(Stop::Broken(Reason::UpstreamTimeout, why))
+                Err(TcpRelayError::Broken(Reason::UpstreamTimeout, why))
             }
             // As if the client had ended its side: it still gets what the backend sends.
-            Late::Stopping => {
+            TcpTimer::Stopping => {
                 self.stopped = true;
-                if self.up == Up::Open {
-                    self.up = Up::Ending;
+                if self.to_backend == ToBackendState::Open {
+                    self.to_backend = ToBackendState::Ending;
                 }
                 Ok(())
             }

@@ -2,34 +2,34 @@
 
 use serde::Deserialize;
 
-use super::{HOOKS, Hook, literal, schema};
-use crate::setup::guard::{Flaw, Format, PREFIX, Policy, TableName, is_same_code};
+use super::{TRIGGERS, TriggerSpec, literal, schema};
+use crate::setup::guard::{GuardError, GuardPolicy, PREFIX, TableName, TriggerVersion, is_same_code};
 
 /// A row of the answer.
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Entry {
-    Table(Table),
+enum CatalogRow {
+    Table(CatalogTable),
     Column(String),
-    Trigger(Trigger),
+    Trigger(MysqlTrigger),
 }
 
 #[derive(Deserialize)]
-struct Table {
+struct CatalogTable {
     transactions: Option<String>,
     /// A variable of the session that lets changes pass.
     switch: Option<String>,
 }
 
 #[derive(Deserialize)]
-struct Trigger {
+struct MysqlTrigger {
     name: String,
     timing: String,
     event: String,
     body: String,
 }
 
-pub(in crate::setup::guard) fn question(table: &TableName) -> String {
+pub(in crate::setup::guard) fn catalog_query(table: &TableName) -> String {
     format!(
         include_str!("question.sql"),
         schema = schema(table),
@@ -38,26 +38,27 @@ pub(in crate::setup::guard) fn question(table: &TableName) -> String {
     )
 }
 
-pub(in crate::setup::guard) fn judge(rows: &[String]) -> Result<Policy, Flaw> {
+pub(in crate::setup::guard) fn judge(rows: &[String]) -> Result<GuardPolicy, GuardError> {
     let mut table = None;
     let mut columns = Vec::new();
     let mut triggers = Vec::new();
     for row in rows {
         match serde_json::from_str(row)? {
-            Entry::Table(found) => table = Some(found),
-            Entry::Column(name) => columns.push(name.to_lowercase()),
-            Entry::Trigger(trigger) => triggers.push(trigger),
+            CatalogRow::Table(found) => table = Some(found),
+            CatalogRow::Column(name) => columns.push(name.to_lowercase()),
+            CatalogRow::Trigger(trigger) => triggers.push(trigger),
         }
     }
-    let table = table.ok_or(Flaw::NoTable)?;
-    let first = triggers.first().ok_or(Flaw::MissingOrHidden)?;
-    let policy = Policy::of_body(&first.body).ok_or_else(|| Flaw::Changed(first.name.clone()))?;
-    let has_first_format = |hook: &Hook| is_same_code(&first.body, &hook.body(&policy, Format::First));
-    let format = match HOOKS.iter().any(has_first_format) {
-        true => Format::First,
-        false => Format::Second,
+    let table = table.ok_or(GuardError::NoTable)?;
+    let first = triggers.first().ok_or(GuardError::MissingOrHidden)?;
+    let policy = GuardPolicy::of_body(&first.body).ok_or_else(|| GuardError::Changed(first.name.clone()))?;
+    let has_first_format =
+        |hook: &TriggerSpec| is_same_code(&first.body, &hook.body(&policy, TriggerVersion::First));
+    let format = match TRIGGERS.iter().any(has_first_format) {
+        true => TriggerVersion::First,
+        false => TriggerVersion::Second,
     };
-    for hook in HOOKS.iter().filter(|hook| hook.serves(&policy)) {
+    for hook in TRIGGERS.iter().filter(|hook| hook.is_needed_for(&policy)) {
         check(hook, &policy, format, &triggers)?;
     }
     if let Some((name, _)) = policy
@@ -65,22 +66,29 @@ pub(in crate::setup::guard) fn judge(rows: &[String]) -> Result<Policy, Flaw> {
         .columns()
         .find(|(name, _)| !columns.contains(&name.to_lowercase()))
     {
-        return Err(Flaw::NoColumn(name.into()));
+        return Err(GuardError::NoColumn(name.into()));
     }
     if table.transactions.as_deref() != Some("YES") {
-        return Err(Flaw::NoRollback);
+        return Err(GuardError::NoRollback);
     }
-    table.switch.map_or(Ok(policy), |name| Err(Flaw::TurnedOff(name)))
+    table
+        .switch
+        .map_or(Ok(policy), |name| Err(GuardError::TurnedOff(name)))
 }
 
-fn check(hook: &Hook, policy: &Policy, format: Format, triggers: &[Trigger]) -> Result<(), Flaw> {
+fn check(
+    hook: &TriggerSpec,
+    policy: &GuardPolicy,
+    format: TriggerVersion,
+    triggers: &[MysqlTrigger],
+) -> Result<(), GuardError> {
     let found = triggers
         .iter()
         .find(|one| one.timing == hook.timing && one.event == hook.event);
-    let trigger = found.ok_or_else(|| Flaw::Incomplete(format!("{} {}", hook.timing, hook.event)))?;
+    let trigger = found.ok_or_else(|| GuardError::Incomplete(format!("{} {}", hook.timing, hook.event)))?;
     match is_same_code(&trigger.body, &hook.body(policy, format)) {
         true => Ok(()),
-        false if policy.pattern.columns().any(|(name, _)| name.contains('`')) => Err(Flaw::Garbled),
-        false => Err(Flaw::Changed(trigger.name.clone())),
+        false if policy.pattern.columns().any(|(name, _)| name.contains('`')) => Err(GuardError::Garbled),
+        false => Err(GuardError::Changed(trigger.name.clone())),
     }
 }

@@ -9,32 +9,34 @@
 
 mod installed;
 
-pub(super) use self::installed::{judge, question};
-use super::names::{Part, Spelling};
-use super::{Format, Guard, PREFIX, Pattern, Policy, Product, TableName, is_plain, object_name};
+pub(super) use self::installed::{catalog_query, judge};
+use super::names::{ColumnEncoding, RowPatternPart};
+use super::{
+    GuardPolicy, PREFIX, RowPattern, SqlProduct, TableGuard, TableName, TriggerVersion, is_plain, object_name,
+};
 use crate::base::hex;
 
 /// One of the guard's triggers.
-struct Hook {
+struct TriggerSpec {
     suffix: &'static str,
     timing: &'static str,
     event: &'static str,
 }
 
-pub(super) fn install(Guard { table, policy }: &Guard, product: Product) -> Vec<String> {
+pub(super) fn install(TableGuard { table, policy }: &TableGuard, product: SqlProduct) -> Vec<String> {
     let target = table.qualify(&table.name, identifier);
-    let can_replace = product == Product::Mariadb;
+    let can_replace = product == SqlProduct::Mariadb;
     let mut statements = vec![check_table(table), check_not_renamed(table)];
     statements.extend(policy.pattern.columns().map(|column| check_column(table, column)));
     // A trigger keeps the mode in which it was made.
     statements.push("SET @mode_before_guard = @@sql_mode, sql_mode = 'NO_ENGINE_SUBSTITUTION'".into());
     // No write may come between a DROP and its CREATE.
     statements.extend((!can_replace).then(|| format!("LOCK TABLES {target} WRITE")));
-    for hook @ Hook { timing, event, .. } in &HOOKS {
-        if !(can_replace && hook.serves(policy)) {
+    for hook @ TriggerSpec { timing, event, .. } in &TRIGGERS {
+        if !(can_replace && hook.is_needed_for(policy)) {
             statements.push(hook.removal(table));
         }
-        if hook.serves(policy) {
+        if hook.is_needed_for(policy) {
             statements.push(format!(
                 "{} TRIGGER {} {timing} {event} ON {target} FOR EACH ROW\n{}",
                 if can_replace {
@@ -43,7 +45,7 @@ pub(super) fn install(Guard { table, policy }: &Guard, product: Product) -> Vec<
                     "CREATE"
                 },
                 hook.name(table),
-                hook.body(policy, Format::Second).trim_end()
+                hook.body(policy, TriggerVersion::Second).trim_end()
             ));
         }
     }
@@ -53,21 +55,21 @@ pub(super) fn install(Guard { table, policy }: &Guard, product: Product) -> Vec<
 }
 
 pub(super) fn remove(table: &TableName) -> Vec<String> {
-    let mut statements: Vec<_> = HOOKS.iter().map(|hook| hook.removal(table)).collect();
+    let mut statements: Vec<_> = TRIGGERS.iter().map(|hook| hook.removal(table)).collect();
     statements.push(check_not_renamed(table));
     statements
 }
 
-impl Hook {
-    const fn new(suffix: &'static str, timing: &'static str, event: &'static str) -> Hook {
-        Hook {
+impl TriggerSpec {
+    const fn new(suffix: &'static str, timing: &'static str, event: &'static str) -> TriggerSpec {
+        TriggerSpec {
             suffix,
             timing,
             event,
         }
     }
 
-    fn serves(&self, policy: &Policy) -> bool {
+    fn is_needed_for(&self, policy: &GuardPolicy) -> bool {
         policy.covers_inserts || self.event != "INSERT"
     }
 
@@ -83,10 +85,10 @@ impl Hook {
     }
 
     /// It has no comment, no escape and no `_utf8mb4`, because the catalogue would not show them.
-    fn body(&self, policy: &Policy, format: Format) -> String {
+    fn body(&self, policy: &GuardPolicy, format: TriggerVersion) -> String {
         let old = resource(&policy.pattern, "OLD");
         let new = resource(&policy.pattern, "NEW");
-        if let Format::First = format {
+        if let TriggerVersion::First = format {
             return format!(
                 include_str!("body_1.sql"),
                 resource = if self.timing == "BEFORE" { old } else { new },
@@ -106,7 +108,7 @@ impl Hook {
             _ => (
                 format!("COALESCE({new}, {old})"),
                 "FALSE".into(),
-                Some(note_cleared_key(&new)),
+                Some(record_cleared_key(&new)),
             ),
         };
         format!(
@@ -120,7 +122,7 @@ impl Hook {
     }
 }
 
-fn note_cleared_key(new: &str) -> String {
+fn record_cleared_key(new: &str) -> String {
     format!(
         include_str!("note.sql"),
         new = new,
@@ -129,20 +131,20 @@ fn note_cleared_key(new: &str) -> String {
     )
 }
 
-fn resource(pattern: &Pattern, row: &str) -> String {
+fn resource(pattern: &RowPattern, row: &str) -> String {
     let parts = pattern.parts.iter().map(|part| match part {
-        Part::Text(text) => bytes(text),
-        Part::Column(name, spelling) => spelled(&format!("{row}.{}", identifier(name)), *spelling),
+        RowPatternPart::Text(text) => bytes(text),
+        RowPatternPart::Column(name, encoding) => spelled(&format!("{row}.{}", identifier(name)), *encoding),
     });
     format!("CONCAT({})", parts.collect::<Vec<_>>().join(", "))
 }
 
-fn spelled(value: &str, spelling: Spelling) -> String {
+fn spelled(value: &str, encoding: ColumnEncoding) -> String {
     let text = format!("CONVERT({value} USING utf8mb4)");
-    let spelled = match spelling {
-        Spelling::Plain => text,
-        Spelling::Hex => format!("LOWER(HEX({value}))"),
-        Spelling::Uuid => {
+    let spelled = match encoding {
+        ColumnEncoding::Plain => text,
+        ColumnEncoding::Hex => format!("LOWER(HEX({value}))"),
+        ColumnEncoding::Uuid => {
             let digits = format!("LOWER(IF(LENGTH({value}) = 16, HEX({value}), REPLACE({text}, '-', '')))");
             [9, 14, 19, 24]
                 .iter()
@@ -158,7 +160,7 @@ fn check_table(table: &TableName) -> String {
          WHERE {} AND TRANSACTIONS = 'YES')",
         is_about(table)
     );
-    demand(
+    assertion(
         &condition,
         &format!(
             "there is no table {} with transactions (InnoDB)",
@@ -180,24 +182,24 @@ fn check_not_renamed(table: &TableName) -> String {
          AND EVENT_OBJECT_TABLE = {} AND LOCATE('{PREFIX}', TRIGGER_NAME) = 1)",
         literal(&table.name)
     );
-    demand(
+    assertion(
         &condition,
         "a guarded table was renamed. First remove its guard under the old name",
     )
 }
 
 /// Only types with one text under all settings pass.
-fn check_column(table: &TableName, (name, spelling): (&str, Spelling)) -> String {
-    let (fits, types) = match spelling {
-        Spelling::Plain => (
+fn check_column(table: &TableName, (name, encoding): (&str, ColumnEncoding)) -> String {
+    let (fits, types) = match encoding {
+        ColumnEncoding::Plain => (
             "CHARACTER_SET_NAME <> 'binary' OR DATA_TYPE IN ('tinyint', 'smallint', 'mediumint', 'int', 'bigint', 'decimal', 'uuid', 'date')",
             "an exact number or text or date. For bytes write {COLUMN:hex} or {COLUMN:uuid}",
         ),
-        Spelling::Hex => (
+        ColumnEncoding::Hex => (
             "DATA_TYPE IN ('binary', 'varbinary', 'tinyblob', 'blob', 'mediumblob', 'longblob')",
             "bytes",
         ),
-        Spelling::Uuid => (
+        ColumnEncoding::Uuid => (
             "COLUMN_TYPE IN ('uuid', 'binary(16)', 'varbinary(16)') OR DATA_TYPE IN ('char', 'varchar')",
             "a UUID",
         ),
@@ -208,15 +210,15 @@ fn check_column(table: &TableName, (name, spelling): (&str, Spelling)) -> String
         // The catalogue's own comparison may ignore accents and spaces at the end.
         format_args!("HEX(LOWER(COLUMN_NAME)) = HEX(LOWER({}))", literal(name))
     );
-    demand(
+    assertion(
         &condition,
         &format!("the table has no column {} with {types}", shown(name)),
     )
 }
 
 /// Outside a routine, MySQL has no `IF` around a `SIGNAL`. But its error for a wrong mode repeats the value, up to a comma.
-fn demand(condition: &str, complaint: &str) -> String {
-    format!("SET sql_mode = IF({condition},\n  @@sql_mode, 'fencegate guard: {complaint}')")
+fn assertion(condition: &str, message: &str) -> String {
+    format!("SET sql_mode = IF({condition},\n  @@sql_mode, 'fencegate guard: {message}')")
 }
 
 fn is_about(table: &TableName) -> String {
@@ -233,7 +235,7 @@ fn schema(table: &TableName) -> String {
 
 /// A name inside a complaint.
 fn shown(name: &str) -> String {
-    name.replace(|sign| !is_plain(sign), "_")
+    name.replace(|character| !is_plain(character), "_")
 }
 
 fn literal(text: &str) -> String {
@@ -257,9 +259,9 @@ fn identifier(name: &str) -> String {
 
 const HAS_TOKEN: &str = "(LENGTH(@fencing_fences) > 0 OR LENGTH(@fencing_token) > 0)";
 const TOKENS: &str = "CONCAT_WS(',', CAST(@fencing_fences AS BINARY), CAST(@fencing_resource AS BINARY), CAST(@fencing_token AS BINARY))";
-const HOOKS: [Hook; 4] = [
-    Hook::new("old", "BEFORE", "UPDATE"),
-    Hook::new("new", "AFTER", "UPDATE"),
-    Hook::new("delete", "BEFORE", "DELETE"),
-    Hook::new("insert", "AFTER", "INSERT"),
+const TRIGGERS: [TriggerSpec; 4] = [
+    TriggerSpec::new("old", "BEFORE", "UPDATE"),
+    TriggerSpec::new("new", "AFTER", "UPDATE"),
+    TriggerSpec::new("delete", "BEFORE", "DELETE"),
+    TriggerSpec::new("insert", "AFTER", "INSERT"),
 ];

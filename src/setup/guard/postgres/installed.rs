@@ -3,22 +3,22 @@
 use serde::Deserialize;
 
 use super::{TREE, body, table_literal};
-use crate::setup::guard::{Flaw, Format, PREFIX, Policy, TableName, is_same_code};
+use crate::setup::guard::{GuardError, GuardPolicy, PREFIX, TableName, TriggerVersion, is_same_code};
 
 /// The named table, which comes first, or one below it.
 #[derive(Deserialize)]
-struct Member {
+struct CatalogRelation {
     name: String,
     has_moves: bool,
     columns: Vec<String>,
     is_replica: bool,
     /// A setting of the session that lets changes pass.
     switch: Option<String>,
-    triggers: Vec<Trigger>,
+    triggers: Vec<PostgresTrigger>,
 }
 
 #[derive(Deserialize)]
-struct Trigger {
+struct PostgresTrigger {
     name: String,
     kind: u8,
     firing: char,
@@ -28,7 +28,7 @@ struct Trigger {
     is_limited: bool,
 }
 
-pub(in crate::setup::guard) fn question(table: &TableName) -> String {
+pub(in crate::setup::guard) fn catalog_query(table: &TableName) -> String {
     format!(
         include_str!("question.sql"),
         table = table_literal(table),
@@ -37,59 +37,59 @@ pub(in crate::setup::guard) fn question(table: &TableName) -> String {
     )
 }
 
-pub(in crate::setup::guard) fn judge(rows: &[String]) -> Result<Policy, Flaw> {
-    let members: Vec<Member> = rows
+pub(in crate::setup::guard) fn judge(rows: &[String]) -> Result<GuardPolicy, GuardError> {
+    let relations: Vec<CatalogRelation> = rows
         .iter()
         .map(|row| serde_json::from_str(row))
         .collect::<Result<_, _>>()?;
-    let table = members.first().ok_or(Flaw::NoTable)?;
-    let first = table.triggers.first().ok_or(Flaw::Missing)?;
-    let policy = Policy::of_body(&first.body).ok_or_else(|| Flaw::Changed(first.name.clone()))?;
-    let format = match is_same_code(&first.body, &body(&policy, Format::First)) {
-        true => Format::First,
-        false => Format::Second,
+    let table = relations.first().ok_or(GuardError::NoTable)?;
+    let first = table.triggers.first().ok_or(GuardError::Missing)?;
+    let policy = GuardPolicy::of_body(&first.body).ok_or_else(|| GuardError::Changed(first.name.clone()))?;
+    let format = match is_same_code(&first.body, &body(&policy, TriggerVersion::First)) {
+        true => TriggerVersion::First,
+        false => TriggerVersion::Second,
     };
     let body = body(&policy, format);
     let inserts = if policy.covers_inserts { INSERT } else { 0 };
-    for member in &members {
-        member.check("rows", ROW | UPDATE | DELETE | inserts, &body)?;
-        member.check("truncate", BEFORE | TRUNCATE, &body)?;
-        if matches!(format, Format::Second) && !policy.covers_inserts {
-            member.check("notes", ROW | INSERT, &body)?;
+    for relation in &relations {
+        relation.check("rows", ROW | UPDATE | DELETE | inserts, &body)?;
+        relation.check("truncate", BEFORE | TRUNCATE, &body)?;
+        if matches!(format, TriggerVersion::Second) && !policy.covers_inserts {
+            relation.check("notes", ROW | INSERT, &body)?;
         }
-        if member.has_moves {
-            member.check("moves", ROW | BEFORE | UPDATE, &body)?;
+        if relation.has_moves {
+            relation.check("moves", ROW | BEFORE | UPDATE, &body)?;
         }
     }
     for (name, _) in policy.pattern.columns() {
         let stored = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
         if !table.columns.iter().any(|column| column == stored) {
-            return Err(Flaw::NoColumn(name.into()));
+            return Err(GuardError::NoColumn(name.into()));
         }
     }
     table
         .switch
         .clone()
-        .map_or(Ok(policy), |name| Err(Flaw::TurnedOff(name)))
+        .map_or(Ok(policy), |name| Err(GuardError::TurnedOff(name)))
 }
 
-impl Member {
-    fn check(&self, suffix: &str, kind: u8, body: &str) -> Result<(), Flaw> {
+impl CatalogRelation {
+    fn check(&self, suffix: &str, kind: u8, body: &str) -> Result<(), GuardError> {
         let name = format!("{PREFIX}{suffix}");
         let shown = format!("{name} on {}", self.name);
         let Some(trigger) = self.triggers.iter().find(|trigger| trigger.name == name) else {
-            return Err(Flaw::Incomplete(shown));
+            return Err(GuardError::Incomplete(shown));
         };
         let has_function = trigger.settings == SETTINGS && is_same_code(&trigger.body, body);
         // A condition of `notes` can only make the guard refuse more.
         let has_gap = trigger.is_limited && suffix != "notes";
         if trigger.kind != kind || has_gap || !has_function {
-            return Err(Flaw::Changed(shown));
+            return Err(GuardError::Changed(shown));
         }
         match trigger.firing {
-            ON_ORIGIN if self.is_replica => Err(Flaw::TurnedOff("session_replication_role".into())),
+            ON_ORIGIN if self.is_replica => Err(GuardError::TurnedOff("session_replication_role".into())),
             ON_ORIGIN | ALWAYS => Ok(()),
-            _ => Err(Flaw::Disabled(shown)),
+            _ => Err(GuardError::Disabled(shown)),
         }
     }
 }

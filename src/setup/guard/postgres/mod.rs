@@ -14,12 +14,12 @@
 
 mod installed;
 
-pub(super) use self::installed::{judge, question};
-use super::names::{Part, Spelling};
-use super::{Format, Guard, PREFIX, Pattern, Policy, TableName, is_plain, object_name};
+pub(super) use self::installed::{catalog_query, judge};
+use super::names::{ColumnEncoding, RowPatternPart};
+use super::{GuardPolicy, PREFIX, RowPattern, TableGuard, TableName, TriggerVersion, is_plain, object_name};
 
-pub(super) fn install(Guard { table, policy }: &Guard) -> String {
-    let body = body(policy, Format::Second);
+pub(super) fn install(TableGuard { table, policy }: &TableGuard) -> String {
+    let body = body(policy, TriggerVersion::Second);
     let (events, notes) = match policy.covers_inserts {
         // The transaction has the lock of each key that it inserts, so these rows need no notes.
         true => ("INSERT OR UPDATE OR DELETE", String::new()),
@@ -59,14 +59,14 @@ fn block(table: &TableName, checks: &str, creation: &str) -> String {
 }
 
 /// Only types with one text under all settings pass. A domain has the output function of its base type.
-fn check_column((name, spelling): (&str, Spelling)) -> String {
-    let (condition, types) = match spelling {
-        Spelling::Plain => (
+fn check_column((name, encoding): (&str, ColumnEncoding)) -> String {
+    let (condition, types) = match encoding {
+        ColumnEncoding::Plain => (
             "typcategory IN ('S', 'E') OR typoutput::text IN ('int2out', 'int4out', 'int8out', 'numeric_out', 'uuid_out', 'date_out')",
             "with an exact number, a text, a uuid or a date. For bytes, write {COLUMN:hex}",
         ),
-        Spelling::Hex => ("typoutput::text = 'byteaout'", "of the type bytea"),
-        Spelling::Uuid => ("typoutput::text = 'uuid_out'", "of the type uuid"),
+        ColumnEncoding::Hex => ("typoutput::text = 'byteaout'", "of the type bytea"),
+        ColumnEncoding::Uuid => ("typoutput::text = 'uuid_out'", "of the type uuid"),
     };
     format!(
         include_str!("column.sql"),
@@ -77,13 +77,13 @@ fn check_column((name, spelling): (&str, Spelling)) -> String {
 }
 
 /// `OLD` is NULL for `TRUNCATE`, so that passes only under a pattern without columns.
-fn body(policy: &Policy, format: Format) -> String {
+fn body(policy: &GuardPolicy, format: TriggerVersion) -> String {
     let label = policy.label();
     let old = resource(&policy.pattern, "OLD");
     let new = resource(&policy.pattern, "NEW");
     match format {
-        Format::First => format!(include_str!("body_1.sql"), label = label, old = old, new = new),
-        Format::Second => format!(
+        TriggerVersion::First => format!(include_str!("body_1.sql"), label = label, old = old, new = new),
+        TriggerVersion::Second => format!(
             include_str!("body.sql"),
             label = label,
             old = old,
@@ -95,11 +95,13 @@ fn body(policy: &Policy, format: Format) -> String {
     }
 }
 
-fn resource(pattern: &Pattern, row: &str) -> String {
+fn resource(pattern: &RowPattern, row: &str) -> String {
     let parts = pattern.parts.iter().map(|part| match part {
-        Part::Text(text) => literal(text),
-        Part::Column(name, Spelling::Hex) => format!("encode({}, 'hex')", field(row, name)),
-        Part::Column(name, Spelling::Plain | Spelling::Uuid) => format!("{}::text", field(row, name)),
+        RowPatternPart::Text(text) => literal(text),
+        RowPatternPart::Column(name, ColumnEncoding::Hex) => format!("encode({}, 'hex')", field(row, name)),
+        RowPatternPart::Column(name, ColumnEncoding::Plain | ColumnEncoding::Uuid) => {
+            format!("{}::text", field(row, name))
+        }
     });
     parts.collect::<Vec<_>>().join(" || ")
 }
@@ -112,9 +114,9 @@ fn table_literal(table: &TableName) -> String {
 fn literal(text: &str) -> String {
     let escaped: String = text
         .chars()
-        .map(|sign| match is_plain(sign) || sign == '"' {
-            true => sign.to_string(),
-            false => format!("\\U{:08X}", u32::from(sign)),
+        .map(|character| match is_plain(character) || character == '"' {
+            true => character.to_string(),
+            false => format!("\\U{:08X}", u32::from(character)),
         })
         .collect();
     format!("{}'{escaped}'", if escaped == text { "" } else { "E" })
@@ -124,9 +126,9 @@ fn literal(text: &str) -> String {
 fn field(row: &str, name: &str) -> String {
     let escaped: String = name
         .chars()
-        .map(|sign| match is_plain(sign) {
-            true => sign.to_string(),
-            false => format!("\\+{:06X}", u32::from(sign)),
+        .map(|character| match is_plain(character) {
+            true => character.to_string(),
+            false => format!("\\+{:06X}", u32::from(character)),
         })
         .collect();
     match escaped == name {

@@ -4,31 +4,31 @@ use bytes::Bytes;
 use hyper::Response;
 use serde_json::Value;
 
-use crate::clients::http::{Head, Login};
+use crate::clients::http::{HttpStoreLogin, OutgoingHead};
 use crate::clients::{ClientError, connect};
 use crate::endpoint::Endpoint;
-use crate::setup::stores::s3::Product;
+use crate::setup::stores::s3::S3Product;
 
 /// All policies of the user as one. Only MinIO shows them, so this is null elsewhere.
-pub(super) async fn policy(server: &Endpoint, login: &Login) -> Result<Value, ClientError> {
-    if !matches!(login, Login::S3(_)) || Product::at(server, "").await? != Product::Minio {
+pub(super) async fn policy(server: &Endpoint, login: &HttpStoreLogin) -> Result<Value, ClientError> {
+    if !matches!(login, HttpStoreLogin::S3(_)) || S3Product::at(server, "").await? != S3Product::Minio {
         return Ok(Value::Null);
     }
-    let answer = get(server, login, "/minio/admin/v3/accountinfo").await?;
-    let account: Value = serde_json::from_slice(answer.body()).unwrap_or_default();
+    let response = get(server, login, "/minio/admin/v3/accountinfo").await?;
+    let account: Value = serde_json::from_slice(response.body()).unwrap_or_default();
     Ok(account["Policy"].clone())
 }
 
 pub(super) async fn get(
     server: &Endpoint,
-    login: &Login,
+    login: &HttpStoreLogin,
     target: &str,
 ) -> Result<Response<Bytes>, ClientError> {
-    let head = Head {
+    let head = OutgoingHead {
         method: "GET",
         host: &server.short_address(),
         target,
         fields: &[],
     };
-    Ok(login.ask(connect(server).await?, head, b"").await?)
+    Ok(login.send(connect(server).await?, head, b"").await?)
 }

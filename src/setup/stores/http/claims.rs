@@ -5,41 +5,44 @@
 
 use hyper::StatusCode;
 
-use super::file::{File, succeeded};
+use super::file::{ScratchFile, succeeded};
 use crate::base::Reason;
 use crate::clients::http::field;
-use crate::clients::{ClientError, Rejection};
-use crate::hold::Token;
-use crate::report::Report;
-use crate::setup::place::Gate;
-use crate::wire::report::{Fencing, QUESTION_FIELD, REPORT_FIELD};
+use crate::clients::{ClientError, StoreErrorKind};
+use crate::hold::HolderTokens;
+use crate::report::GateReport;
+use crate::setup::target::TargetGate;
+use crate::wire::report::{FencingStatus, QUESTION_FIELD, REPORT_FIELD};
 
 /// Whether claims may stand in for a PUT that got this status. S3 and WebDAV do take files, so there it is a fault.
 /// But WebDAV has 409 only for a missing folder. A store that gives it in one that exists takes no plain PUT, as Subversion.
 ///
 /// # Errors
 /// The store refuses the login. Some stores check it only for the paths that they know.
-pub(super) async fn may_stand_in(file: &mut File<'_>, status: StatusCode) -> Result<bool, ClientError> {
+pub(super) async fn may_stand_in(
+    file: &mut ScratchFile<'_>,
+    status: StatusCode,
+) -> Result<bool, ClientError> {
     if file.is_s3 || !UNKNOWN_REQUEST.contains(&status.as_u16()) {
         return Ok(false);
     }
-    let (gate, subject) = (&file.place.gates[0], &file.place.subject);
+    let (gate, subject) = (&file.target.gates[0], &file.target.subject);
     let folder = &subject[..=subject.rfind('/').unwrap_or_default()];
     let mut has_folder = false;
     for method in ["HEAD", "OPTIONS"] {
-        let answer = file.request(gate, None, method, folder, "").await?;
-        has_folder |= method == "HEAD" && answer.status().is_success();
-        file.is_dav |= field(&answer, "dav").is_some();
-        if answer.status() == StatusCode::UNAUTHORIZED && !file.is_dav {
-            succeeded(answer)?;
+        let response = file.request(gate, None, method, folder, "").await?;
+        has_folder |= method == "HEAD" && response.status().is_success();
+        file.is_dav |= field(&response, "dav").is_some();
+        if response.status() == StatusCode::UNAUTHORIZED && !file.is_dav {
+            succeeded(response)?;
         }
     }
     Ok(!file.is_dav || status == StatusCode::CONFLICT && has_folder)
 }
 
 /// Each kind of write must pass with this token.
-pub(super) async fn raise(file: &mut File<'_>, token: &Token) -> Result<(), ClientError> {
-    let gate = &file.place.gates[0];
+pub(super) async fn raise(file: &mut ScratchFile<'_>, token: &HolderTokens) -> Result<(), ClientError> {
+    let gate = &file.target.gates[0];
     for method in fenced_methods(file, gate).await? {
         claim(file, gate, token, method).await?;
     }
@@ -47,7 +50,11 @@ pub(super) async fn raise(file: &mut File<'_>, token: &Token) -> Result<(), Clie
 }
 
 /// Succeeds if any kind of write passes with this token.
-pub(super) async fn try_late(file: &mut File<'_>, gate: &Gate, token: &Token) -> Result<(), ClientError> {
+pub(super) async fn try_late(
+    file: &mut ScratchFile<'_>,
+    gate: &TargetGate,
+    token: &HolderTokens,
+) -> Result<(), ClientError> {
     let mut last = Ok(());
     for method in fenced_methods(file, gate).await? {
         last = claim(file, gate, token, method).await;
@@ -60,21 +67,27 @@ pub(super) async fn try_late(file: &mut File<'_>, gate: &Gate, token: &Token) ->
 
 /// The methods that the gate neither refuses anyway nor exempts. Each must have the resources of the first report, because the user has
 /// confirmed only these.
-async fn fenced_methods(file: &mut File<'_>, gate: &Gate) -> Result<Vec<&'static str>, ClientError> {
+async fn fenced_methods(
+    file: &mut ScratchFile<'_>,
+    gate: &TargetGate,
+) -> Result<Vec<&'static str>, ClientError> {
     let mut fenced = Vec::new();
     let of_dav = DAV_WRITES.into_iter().filter(|_| file.is_dav);
     for method in Vec::from_iter(WRITES.into_iter().chain(of_dav)) {
-        let answer = file.head(gate, None, (QUESTION_FIELD, method)).await?;
-        let report = field(&answer, REPORT_FIELD).and_then(Report::read);
-        let report = report.ok_or_else(|| unfit(method, "gets no report from the gate"))?;
-        if report.refusal.is_some() || report.fencing == Fencing::Exempt {
+        let response = file.head(gate, None, (QUESTION_FIELD, method)).await?;
+        let report = field(&response, REPORT_FIELD).and_then(GateReport::read);
+        let report = report.ok_or_else(|| unclaimable_error(method, "gets no report from the gate"))?;
+        if report.refusal.is_some() || report.fencing == FencingStatus::Exempt {
             continue;
         }
         if let Some(why) = report.fencing.gap() {
-            return Err(unfit(method, &format!("passes without a fence: {why}")));
+            return Err(unclaimable_error(
+                method,
+                &format!("passes without a fence: {why}"),
+            ));
         }
         if Some(names(&report)) != gate.report().map(names) {
-            return Err(unfit(
+            return Err(unclaimable_error(
                 method,
                 "has other resources than the other writes; give all one rule",
             ));
@@ -84,18 +97,23 @@ async fn fenced_methods(file: &mut File<'_>, gate: &Gate) -> Result<Vec<&'static
     Ok(fenced)
 }
 
-async fn claim(file: &mut File<'_>, gate: &Gate, token: &Token, method: &str) -> Result<(), ClientError> {
-    let answer = file.head(gate, Some(token), ("fencegate-claim", method)).await?;
-    succeeded(answer).map(drop)
+async fn claim(
+    file: &mut ScratchFile<'_>,
+    gate: &TargetGate,
+    token: &HolderTokens,
+    method: &str,
+) -> Result<(), ClientError> {
+    let response = file.head(gate, Some(token), ("fencegate-claim", method)).await?;
+    succeeded(response).map(drop)
 }
 
-fn names(report: &Report) -> Vec<&str> {
+fn names(report: &GateReport) -> Vec<&str> {
     report.resources.iter().map(|resource| &*resource.name).collect()
 }
 
-fn unfit(method: &str, why: &str) -> ClientError {
+fn unclaimable_error(method: &str, why: &str) -> ClientError {
     ClientError::Rejected {
-        kind: Rejection::Other,
+        kind: StoreErrorKind::Other,
         message: format!("no scratch file can be written, and a {method} {why}"),
     }
 }

@@ -6,38 +6,40 @@ use std::io;
 use hyper::Response;
 use memchr::memmem::find;
 
-use super::lock_down::{Folder, WebServer, Writers};
+use super::lock_down::{BlockedWriters, ProtectedFolder, WebServer};
 use super::login;
 use crate::base::lock_down::LockDown;
-use crate::clients::http::Login;
+use crate::clients::http::HttpStoreLogin;
 use crate::decide::rules::SAFE_METHODS;
-use crate::setup::draft::{Draft, Position, Yaml, yaml};
-use crate::setup::stores::drafting::{source_for_store, upstream_tls};
+use crate::setup::draft::{ConfigDraft, RulePosition, Yaml, yaml};
+use crate::setup::stores::drafting::{source_address_for_store, upstream_tls};
 use crate::setup::stores::firewall::Firewall;
-use crate::setup::stores::location::{Location, own_listeners};
+use crate::setup::stores::location::{HttpLocation, own_listeners};
 
 /// The folders have the same server.
-pub(super) async fn add(draft: &mut Draft, folders: &[Location<'_>]) -> io::Result<()> {
-    let Some(Location { url, .. }) = folders.first() else {
+pub(super) async fn add(draft: &mut ConfigDraft, folders: &[HttpLocation<'_>]) -> io::Result<()> {
+    let Some(HttpLocation { url, .. }) = folders.first() else {
         return Ok(());
     };
     let own = own_listeners(draft, folders)?;
-    let own = own.iter().find(|listener| login::is_taken_by(listener, folders));
-    let kind = own.map_or(draft.wishes.lock_down, |own| own.lock_down);
+    let own = own
+        .iter()
+        .find(|listener| login::is_accepted_by(listener, folders));
+    let kind = own.map_or(draft.options.lock_down, |own| own.lock_down);
     let (name, listener) = match own {
         Some(listener) => {
             let rules = all_rules(draft, &listener.name, folders);
             (
                 listener.name.clone(),
-                draft.extend(listener, rules, Position::Last),
+                draft.extend(listener, rules, RulePosition::Last),
             )
         }
         None => add_listener(draft, folders).await?,
     };
     for folder in folders {
         let user = folder.url.login().user.unwrap_or_default();
-        let via = draft.via("STORE_URL", folder.url, &listener, &user);
-        draft.ways.push(folder.way(&name, &via, None));
+        let via = draft.add_via("STORE_URL", folder.url, &listener, &user);
+        draft.trial_reads.push(folder.trial_read(&name, &via, None));
         let found = folder.describe(draft).await?;
         draft.steps.found.push(found);
         let path = if folder.is_whole_server() {
@@ -50,8 +52,8 @@ pub(super) async fn add(draft: &mut Draft, folders: &[Location<'_>]) -> io::Resu
     let step = match web_server(draft, &folders[0]) {
         Some(server) => {
             let writers = match kind {
-                Some(LockDown::Account) => Writers::of_job(folders.iter().map(user_of))?,
-                Some(LockDown::Network) | None => Writers::All,
+                Some(LockDown::Account) => BlockedWriters::of_job(folders.iter().map(user_of))?,
+                Some(LockDown::Network) | None => BlockedWriters::All,
             };
             let reads = match own {
                 Some(listener) => listener.safe_methods.iter().map(String::as_str).collect(),
@@ -59,17 +61,17 @@ pub(super) async fn add(draft: &mut Draft, folders: &[Location<'_>]) -> io::Resu
             };
             let paths = folders
                 .iter()
-                .map(|folder| Folder::new(folder.path.split('/'), reads.iter().copied()));
+                .map(|folder| ProtectedFolder::new(folder.path.split('/'), reads.iter().copied()));
             server.close(
                 url,
                 &Vec::from_iter(paths),
-                &[source_for_store(url).await?.into()],
+                &[source_address_for_store(url).await?.into()],
                 &writers,
             )?
         }
         None => {
-            if draft.wishes.lock_down == Some(LockDown::Account) {
-                draft.steps.note(format!(
+            if draft.options.lock_down == Some(LockDown::Account) {
+                draft.steps.add_note(format!(
                     "Warning: init knows no lock-down by account for {}, so its firewall shuts out other applications too.",
                     url.address()
                 ));
@@ -81,27 +83,28 @@ pub(super) async fn add(draft: &mut Draft, folders: &[Location<'_>]) -> io::Resu
     Ok(())
 }
 
-fn user_of<'f>(folder: &'f Location<'_>) -> Option<&'f str> {
+fn user_of<'f>(folder: &'f HttpLocation<'_>) -> Option<&'f str> {
     match &folder.login {
-        Login::Password { user, .. } => user.as_deref(),
-        Login::Anonymous | Login::S3(_) => None,
+        HttpStoreLogin::Password { user, .. } => user.as_deref(),
+        HttpStoreLogin::Anonymous | HttpStoreLogin::S3(_) => None,
     }
 }
 
 /// `None` if the store is closed by its network.
-fn web_server(draft: &Draft, folder: &Location<'_>) -> Option<WebServer> {
+fn web_server(draft: &ConfigDraft, folder: &HttpLocation<'_>) -> Option<WebServer> {
     WebServer::named(folder.server()).filter(|_| !draft.locks_down_network(false))
 }
 
 /// Returns its name, and its address for the jobs.
-async fn add_listener(draft: &mut Draft, folders: &[Location<'_>]) -> io::Result<(String, String)> {
+async fn add_listener(draft: &mut ConfigDraft, folders: &[HttpLocation<'_>]) -> io::Result<(String, String)> {
     let url = folders[0].url;
-    let name = draft.unique("files");
+    let name = draft.unique_name("files");
     let commit_point = Yaml::from("first_byte")
         .commented("a store may keep half an upload. Without this line, verify finds out");
     // A store that asks this host for no login may trust its address, also for other folders.
-    let opens_others = |folder: &Location<'_>| !folder.path.is_empty() && folder.anonymous.status() != 401;
-    let keeps_reads_inside = draft.lends_address() && folders.iter().any(opens_others);
+    let opens_others =
+        |folder: &HttpLocation<'_>| !folder.path.is_empty() && folder.anonymous.status() != 401;
+    let keeps_reads_inside = draft.serves_other_hosts() && folders.iter().any(opens_others);
     let upstream = yaml! {
         url: url.for_upstream(""),
         // Another name could choose another site, and an empty one answers alike.
@@ -119,7 +122,7 @@ async fn add_listener(draft: &mut Draft, folders: &[Location<'_>]) -> io::Result
         rules: all_rules(draft, &name, folders),
     };
     if !is_whole_server {
-        draft.steps.note(format!(
+        draft.steps.add_note(format!(
             "{}: the gate refuses {} outside the named folders, and a MOVE or COPY between two of them.",
             url.address(),
             if keeps_reads_inside {
@@ -129,38 +132,38 @@ async fn add_listener(draft: &mut Draft, folders: &[Location<'_>]) -> io::Result
             }
         ));
     }
-    note_assumptions(draft, &url.address());
+    add_assumption_risks(draft, &url.address());
     let lock_down = draft.lock_down_key(web_server(draft, &folders[0]).is_none());
-    let address = draft.listener(&name, 8080, lock_down.and(keys));
+    let address = draft.add_listener(&name, 8080, lock_down.and(keys));
     Ok((name, address))
 }
 
 /// No read of `init` can show whether these hold.
-fn note_assumptions(draft: &mut Draft, store: &str) {
-    draft.steps.risk(format!(
+fn add_assumption_risks(draft: &mut ConfigDraft, store: &str) {
+    draft.steps.add_risk(format!(
         "{store}: the gate assumes that a read changes nothing. If a GET can write there, give the listener safe_methods: []."
     ));
-    draft.steps.risk(format!(
+    draft.steps.add_risk(format!(
         "{store}: with upstream.host, a client that follows addresses in bodies, as from a WSDL, leaves the gate. It needs --catch."
     ));
 }
 
-fn all_rules(draft: &mut Draft, listener: &str, folders: &[Location<'_>]) -> Vec<Yaml> {
+fn all_rules(draft: &mut ConfigDraft, listener: &str, folders: &[HttpLocation<'_>]) -> Vec<Yaml> {
     let each = folders.iter().flat_map(|folder| rules(draft, listener, folder));
     each.collect()
 }
 
-fn rules(draft: &mut Draft, listener: &str, folder: &Location<'_>) -> Vec<Yaml> {
+fn rules(draft: &mut ConfigDraft, listener: &str, folder: &HttpLocation<'_>) -> Vec<Yaml> {
     let pattern = folder.path_or("{folder}");
-    let fence = folder.fence(draft, listener, pattern);
+    let fence = folder.fence_keys(draft, listener, pattern);
     if folder.is_whole_server() {
-        return vec![yaml! { name: draft.unique("job"), match: yaml! {} }.and(fence)];
+        return vec![yaml! { name: draft.unique_name("job"), match: yaml! {} }.and(fence)];
     }
     let below = format!("/{pattern}/{{*rest}}");
     let destination = fence.clone().with("path_from", yaml! { header: "Destination" });
     let mut rule = |name, path: &str, methods: &[&str]| {
         yaml! {
-            name: draft.unique(name),
+            name: draft.unique_name(name),
             match: yaml! { path: path, methods: methods.to_vec() },
             // No read shows whether the store ignores case.
             fold_case: (pattern == "{folder}").then_some("true"),
@@ -174,17 +177,17 @@ fn rules(draft: &mut Draft, listener: &str, folder: &Location<'_>) -> Vec<Yaml> 
     ]
 }
 
-impl Location<'_> {
-    async fn describe(&self, draft: &mut Draft) -> io::Result<String> {
+impl HttpLocation<'_> {
+    async fn describe(&self, draft: &mut ConfigDraft) -> io::Result<String> {
         let listing = match self.is_dav {
-            true => self.ask(&self.login, "PROPFIND", "").await?,
+            true => self.request(&self.login, "PROPFIND", "").await?,
             false => Response::default(),
         };
         let is_missing = listing.status() == 404;
         if listing.status() == 207
             && find(listing.body(), format!("://{}/", self.url.host()).as_bytes()).is_some()
         {
-            draft.steps.note(format!(
+            draft.steps.add_note(format!(
                 "{}: listings have whole URLs of the store. A client that follows them goes past the gate, and needs --catch.",
                 self.url.address()
             ));

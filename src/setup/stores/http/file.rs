@@ -4,52 +4,52 @@ use bytes::Bytes;
 use hyper::Response;
 
 use super::account;
-use super::demands::{Demand, is_denied, policy_in, policy_of};
+use super::required_headers::{RequiredHeaders, is_denied, policy_in, policy_of};
 use crate::base::Reason;
 use crate::base::percent::encoded;
-use crate::clients::http::{Head, Login, field, is_of_s3, refusal_in, s3_code};
-use crate::clients::{ClientError, Rejection, in_time};
-use crate::hold::{OwnPort, Token};
-use crate::setup::place::{Gate, Place};
+use crate::clients::http::{HttpStoreLogin, OutgoingHead, field, is_of_s3, refusal_in, s3_code};
+use crate::clients::{ClientError, StoreErrorKind, with_step_timeout};
+use crate::hold::{HolderTokens, InternalPort};
+use crate::setup::target::{TargetGate, VerifyTarget};
 
-pub(super) struct File<'p> {
-    pub place: &'p Place,
+pub(super) struct ScratchFile<'p> {
+    pub target: &'p VerifyTarget,
     pub is_s3: bool,
     /// Known only after a PUT has failed.
     pub is_dav: bool,
-    pub login: Login,
+    pub login: HttpStoreLogin,
     /// In a bucket with versions, each write leaves one.
     pub versions: Vec<String>,
     /// No such file can be written, so claims stand in for the writes.
     pub is_claimed: bool,
     /// What the bucket's policy demands of a write.
-    pub demand: Demand,
+    pub required_headers: RequiredHeaders,
     /// The token of the first write, for a listener at which a GET needs one too.
-    token: Option<Token>,
+    token: Option<HolderTokens>,
 }
 
 /// The store's answer. A refusal of the gate is an error.
-type Answered = Result<Response<Bytes>, ClientError>;
+type StoreResponse = Result<Response<Bytes>, ClientError>;
 
-impl<'p> File<'p> {
-    pub fn new(place: &'p Place) -> File<'p> {
-        File {
-            place,
+impl<'p> ScratchFile<'p> {
+    pub fn new(target: &'p VerifyTarget) -> ScratchFile<'p> {
+        ScratchFile {
+            target,
             is_s3: false,
             is_dav: false,
-            login: Login::Anonymous,
+            login: HttpStoreLogin::Anonymous,
             versions: Vec::new(),
-            is_claimed: place.is_exact(),
-            demand: Demand::default(),
+            is_claimed: target.is_exact(),
+            required_headers: RequiredHeaders::default(),
             token: None,
         }
     }
 
     /// Also finds out what the bucket's policy demands.
-    pub async fn first_put(&mut self, token: &Token) -> Answered {
-        let Place {
+    pub async fn first_put(&mut self, token: &HolderTokens) -> StoreResponse {
+        let VerifyTarget {
             gates, name, subject, ..
-        } = self.place;
+        } = self.target;
         self.token = Some(token.clone());
         let plain = self.put(&gates[0], token, name).await?;
         if !is_denied(&plain) {
@@ -59,40 +59,40 @@ impl<'p> File<'p> {
             self.request(&gates[0], None, "GET", &policy_of(subject), "")
                 .await,
         )];
-        if let Some(store) = &self.place.store {
-            let server = store.first().with_place(&self.place.path);
-            policies.extend(in_time(account::policy(&server, &self.login)).await);
+        if let Some(store) = &self.target.store {
+            let server = store.first().with_path(&self.target.path);
+            policies.extend(with_step_timeout(account::policy(&server, &self.login)).await);
         }
         // The gate may have TLS to the store.
-        for demand in Demand::all(&policies, true) {
-            self.demand = demand;
-            let answer = self.put(&gates[0], token, name).await?;
-            if answer.status().is_success() {
-                return Ok(answer);
+        for required_headers in RequiredHeaders::all(&policies, true) {
+            self.required_headers = required_headers;
+            let response = self.put(&gates[0], token, name).await?;
+            if response.status().is_success() {
+                return Ok(response);
             }
         }
-        self.demand = Demand::default();
+        self.required_headers = RequiredHeaders::default();
         Ok(plain)
     }
 
-    pub async fn put(&mut self, gate: &Gate, token: &Token, content: &str) -> Answered {
-        self.request(gate, Some(token), "PUT", &self.place.subject, content)
+    pub async fn put(&mut self, gate: &TargetGate, token: &HolderTokens, content: &str) -> StoreResponse {
+        self.request(gate, Some(token), "PUT", &self.target.subject, content)
             .await
     }
 
     /// Removes each version.
-    pub async fn delete(&mut self, token: &Token) -> Result<(), ClientError> {
+    pub async fn delete(&mut self, token: &HolderTokens) -> Result<(), ClientError> {
         loop {
             let version = self
                 .versions
                 .last()
                 .map(|id| format!("?versionId={}", encoded(id)));
-            let target = format!("{}{}", self.place.subject, version.unwrap_or_default());
-            let answer = self
-                .request(&self.place.gates[0], Some(token), "DELETE", &target, "")
+            let request_target = format!("{}{}", self.target.subject, version.unwrap_or_default());
+            let response = self
+                .request(&self.target.gates[0], Some(token), "DELETE", &request_target, "")
                 .await?;
-            if answer.status() != 404 {
-                succeeded(answer)?;
+            if response.status() != 404 {
+                succeeded(response)?;
             }
             self.versions.pop();
             if self.versions.is_empty() {
@@ -102,26 +102,28 @@ impl<'p> File<'p> {
     }
 
     /// Whether this target has the content of the first write.
-    pub async fn is_at(&mut self, target: &str) -> Result<bool, ClientError> {
-        let content = self.read(target).await?;
-        Ok(content.is_some_and(|content| content == self.place.name))
+    pub async fn is_at(&mut self, request_target: &str) -> Result<bool, ClientError> {
+        let content = self.read(request_target).await?;
+        Ok(content.is_some_and(|content| content == self.target.name))
     }
 
     /// `None` if there is no such file.
-    pub async fn read(&mut self, target: &str) -> Result<Option<Bytes>, ClientError> {
-        match in_time(self.request(&self.place.gates[0], None, "GET", target, "")).await? {
-            answer if answer.status() == 404 => Ok(None),
-            answer => succeeded(answer).map(Some),
+    pub async fn read(&mut self, request_target: &str) -> Result<Option<Bytes>, ClientError> {
+        match with_step_timeout(self.request(&self.target.gates[0], None, "GET", request_target, "")).await? {
+            response if response.status() == 404 => Ok(None),
+            response => succeeded(response).map(Some),
         }
     }
 
     /// Finds the login that the gate asks for, or renews the keys of a role.
     async fn log_in(&mut self) -> Result<(), ClientError> {
-        let kinds = self.place.gates[0].report().map(|report| &report.logins[..]);
+        let kinds = self.target.gates[0].report().map(|report| &report.logins[..]);
         match &mut self.login {
-            Login::Anonymous => self.login = self.place.url().http_login(kinds.unwrap_or_default()).await?,
-            Login::S3(keys) => keys.renew().await?,
-            Login::Password { .. } => {}
+            HttpStoreLogin::Anonymous => {
+                self.login = self.target.url().http_login(kinds.unwrap_or_default()).await?
+            }
+            HttpStoreLogin::S3(keys) => keys.renew().await?,
+            HttpStoreLogin::Password { .. } => {}
         }
         Ok(())
     }
@@ -129,18 +131,19 @@ impl<'p> File<'p> {
     /// A read goes without a token, unless the gate takes it for a write.
     pub async fn request(
         &mut self,
-        gate: &Gate,
-        token: Option<&Token>,
+        gate: &TargetGate,
+        token: Option<&HolderTokens>,
         method: &str,
-        target: &str,
+        request_target: &str,
         body: &str,
-    ) -> Answered {
+    ) -> StoreResponse {
         match (
-            self.request_once(gate, token, method, target, body).await,
+            self.request_once(gate, token, method, request_target, body).await,
             self.token.clone(),
         ) {
             (Err(error), Some(own)) if token.is_none() && error.reason() == Some(Reason::MissingToken) => {
-                self.request_once(gate, Some(&own), method, target, body).await
+                self.request_once(gate, Some(&own), method, request_target, body)
+                    .await
             }
             (answered, _) => answered,
         }
@@ -148,72 +151,83 @@ impl<'p> File<'p> {
 
     async fn request_once(
         &mut self,
-        gate: &Gate,
-        token: Option<&Token>,
+        gate: &TargetGate,
+        token: Option<&HolderTokens>,
         method: &str,
-        target: &str,
+        request_target: &str,
         body: &str,
-    ) -> Answered {
-        let (port, demand) = (gate.port(token)?, self.demand.clone());
-        let head = Head {
+    ) -> StoreResponse {
+        let (port, required_headers) = (gate.port(token)?, self.required_headers.clone());
+        let head = OutgoingHead {
             method,
             host: &host(gate, &port),
-            target,
-            fields: &Vec::from_iter(demand.fields(method)),
+            target: request_target,
+            fields: &Vec::from_iter(required_headers.fields(method)),
         };
         self.send(gate, &port, head, body).await
     }
 
     /// A claim or a question about the file.
-    pub async fn head(&mut self, gate: &Gate, token: Option<&Token>, field: (&str, &str)) -> Answered {
+    pub async fn head(
+        &mut self,
+        gate: &TargetGate,
+        token: Option<&HolderTokens>,
+        field: (&str, &str),
+    ) -> StoreResponse {
         let port = gate.port(token)?;
-        let head = Head {
+        let head = OutgoingHead {
             method: "HEAD",
             host: &host(gate, &port),
-            target: &self.place.subject,
+            target: &self.target.subject,
             fields: &[field],
         };
         self.send(gate, &port, head, "").await
     }
 
-    async fn send(&mut self, gate: &Gate, port: &OwnPort, head: Head<'_>, body: &str) -> Answered {
+    async fn send(
+        &mut self,
+        gate: &TargetGate,
+        port: &InternalPort,
+        head: OutgoingHead<'_>,
+        body: &str,
+    ) -> StoreResponse {
         self.log_in().await?;
-        let send = async |login: &Login| {
-            let answer = login.ask(port.connect().await?, head, body.as_bytes()).await?;
-            match refusal_in(&answer) {
+        let send = async |login: &HttpStoreLogin| {
+            let response = login.send(port.connect().await?, head, body.as_bytes()).await?;
+            match refusal_in(&response) {
                 Some(refusal) => Err(ClientError::Refused(refusal)),
-                None => Ok(answer),
+                None => Ok(response),
             }
         };
-        let mut answer = send(&self.login).await?;
+        let mut response = send(&self.login).await?;
         if matches!(
-            (&self.login, answer.status().as_u16()),
-            (Login::Anonymous, 400..=403)
-        ) && let Some(login) = Login::after(&answer, &gate.url).await?
+            (&self.login, response.status().as_u16()),
+            (HttpStoreLogin::Anonymous, 400..=403)
+        ) && let Some(login) = HttpStoreLogin::for_refusal(&response, &gate.url).await?
         {
-            self.is_s3 = is_of_s3(&answer);
+            self.is_s3 = is_of_s3(&response);
             self.login = login;
-            answer = send(&self.login).await?;
+            response = send(&self.login).await?;
         }
-        if self.login.learn_region(&answer) {
-            answer = send(&self.login).await?;
+        if self.login.learn_region(&response) {
+            response = send(&self.login).await?;
         }
-        self.is_s3 |= is_of_s3(&answer);
-        let version = field(&answer, "x-amz-version-id").filter(|_| head.method == "PUT");
+        self.is_s3 |= is_of_s3(&response);
+        let version = field(&response, "x-amz-version-id").filter(|_| head.method == "PUT");
         self.versions.extend(version.map(str::to_owned));
-        Ok(answer)
+        Ok(response)
     }
 }
 
-pub(super) fn host(gate: &Gate, port: &OwnPort) -> String {
+pub(super) fn host(gate: &TargetGate, port: &InternalPort) -> String {
     gate.host
         .clone()
         .unwrap_or_else(|| format!("127.0.0.1:{}", port.number))
 }
 
-pub(super) fn succeeded(answer: Response<Bytes>) -> Result<Bytes, ClientError> {
-    let cure = match (answer.status().as_u16(), s3_code(&answer)) {
-        (200..=299, _) => return Ok(answer.into_body()),
+pub(super) fn succeeded(response: Response<Bytes>) -> Result<Bytes, ClientError> {
+    let hint = match (response.status().as_u16(), s3_code(&response)) {
+        (200..=299, _) => return Ok(response.into_body()),
         (403, Some("AccessDenied")) => {
             "; a policy denies it. Check the job's rights here, a condition such as one on a KMS key, and the lock-down's secret"
         }
@@ -223,14 +237,14 @@ pub(super) fn succeeded(answer: Response<Bytes>) -> Result<Bytes, ClientError> {
         }
         _ => "; the URL must name a folder or a bucket that exists, and that takes a PUT",
     };
-    let code = s3_code(&answer)
+    let code = s3_code(&response)
         .map(|code| format!(" ({code})"))
         .unwrap_or_default();
-    let kind = match answer.status().as_u16() {
-        401 | 403 => Rejection::Forbidden,
-        500.. => Rejection::Internal,
-        _ => Rejection::Other,
+    let kind = match response.status().as_u16() {
+        401 | 403 => StoreErrorKind::Forbidden,
+        500.. => StoreErrorKind::Internal,
+        _ => StoreErrorKind::Other,
     };
-    let message = format!("the store answers {}{code}{cure}", answer.status());
+    let message = format!("the store answers {}{code}{hint}", response.status());
     Err(ClientError::Rejected { kind, message })
 }

@@ -9,11 +9,11 @@ use ipnet::IpNet;
 
 use crate::base::lock_down::LockDown;
 use crate::endpoint::Endpoint;
-use crate::setup::draft::existing::Listener;
+use crate::setup::draft::existing::ExistingListener;
 use crate::setup::stores::firewall::Firewall;
-use crate::setup::stores::location::Location;
-use crate::setup::stores::request::{Direction, Request, shown};
-use crate::setup::stores::step::Step;
+use crate::setup::stores::location::HttpLocation;
+use crate::setup::stores::lock_down_options::{LockDownDirection, LockDownOptions, format_network};
+use crate::setup::stores::step::LockDownStep;
 
 /// The servers whose settings we know.
 #[derive(Clone, Copy)]
@@ -23,29 +23,33 @@ pub(super) enum WebServer {
 }
 
 /// Whose direct writes the server refuses.
-pub(super) enum Writers {
+pub(super) enum BlockedWriters {
     All,
     Users(Vec<String>),
 }
 
 /// A folder that only the gates may write to.
-pub(super) struct Folder {
+pub(super) struct ProtectedFolder {
     /// It has a slash at both ends.
     path: String,
     /// The methods that stay open.
     reads: Vec<String>,
 }
 
-pub(super) async fn of_listener(listener: &Listener, url: &Endpoint, request: &Request) -> io::Result<Step> {
+pub(super) async fn of_listener(
+    listener: &ExistingListener,
+    url: &Endpoint,
+    options: &LockDownOptions,
+) -> io::Result<LockDownStep> {
     let server = match listener.lock_down {
         Some(LockDown::Network) => None,
-        Some(LockDown::Account) | None => WebServer::named(Location::as_stranger(url).await?.server()),
+        Some(LockDown::Account) | None => WebServer::named(HttpLocation::anonymous(url).await?.server()),
     };
     let Some(server) = server else {
-        return Firewall::of(url).step(url, request).await;
+        return Firewall::of(url).step(url, options).await;
     };
     let folders = folders_of(listener);
-    if request.direction == Direction::Open {
+    if options.direction == LockDownDirection::Open {
         let mut paths = Vec::from_iter(folders.iter().map(|folder| &*folder.path));
         paths.dedup();
         let (site, folders) = (url.server_name(), paths.join(" and "));
@@ -60,23 +64,23 @@ pub(super) async fn of_listener(listener: &Listener, url: &Endpoint, request: &R
             let users = listener
                 .writers()
                 .map(|client| client["basic"]["username"].as_str());
-            Writers::of_job(users)?
+            BlockedWriters::of_job(users)?
         }
-        Some(LockDown::Network) | None => Writers::All,
+        Some(LockDown::Network) | None => BlockedWriters::All,
     };
-    let step = server.close(url, &folders, &request.gates_at(url, None).await?, &writers)?;
+    let step = server.close(url, &folders, &options.gates_at(url, None).await?, &writers)?;
     Ok(format!("{step}\nThese lines replace those of an earlier lock-down for this listener.").into())
 }
 
 /// The fixed start of each rule's path. One inside another is left out, unless it has fewer reads.
-fn folders_of(listener: &Listener) -> Vec<Folder> {
-    let mut all = Vec::from_iter(listener.fenced().map(|rule| {
+fn folders_of(listener: &ExistingListener) -> Vec<ProtectedFolder> {
+    let mut all = Vec::from_iter(listener.fenced_rules().map(|rule| {
         let segments = rule.condition("path").unwrap_or_default().split('/');
         let fixed = segments.take_while(|segment| !segment.contains('{'));
-        Folder::new(fixed, rule.reads(listener))
+        ProtectedFolder::new(fixed, rule.read_methods(listener))
     }));
     all.sort_by(|one, other| (&one.path, one.reads.len()).cmp(&(&other.path, other.reads.len())));
-    let mut needed: Vec<Folder> = Vec::new();
+    let mut needed: Vec<ProtectedFolder> = Vec::new();
     for folder in all {
         if !needed.iter().any(|outer| outer.closes(&folder)) {
             needed.push(folder);
@@ -85,11 +89,11 @@ fn folders_of(listener: &Listener) -> Vec<Folder> {
     needed
 }
 
-impl Folder {
+impl ProtectedFolder {
     pub fn new<'t>(
         segments: impl Iterator<Item = &'t str>,
         reads: impl IntoIterator<Item = &'t str>,
-    ) -> Folder {
+    ) -> ProtectedFolder {
         let segments = segments.filter(|segment| !segment.is_empty());
         // A method with other signs would need quoting. It stays closed.
         let is_plain = |method: &&str| {
@@ -97,28 +101,30 @@ impl Folder {
                 .bytes()
                 .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
         };
-        Folder {
+        ProtectedFolder {
             path: segments.fold("/".to_owned(), |path, segment| path + segment + "/"),
             reads: reads.into_iter().filter(is_plain).map(str::to_owned).collect(),
         }
     }
 
     /// Whether its lines refuse all that those of `other` would.
-    fn closes(&self, other: &Folder) -> bool {
+    fn closes(&self, other: &ProtectedFolder) -> bool {
         other.path.starts_with(&self.path) && self.reads.iter().all(|read| other.reads.contains(read))
     }
 }
 
-impl Writers {
+impl BlockedWriters {
     /// `users` has an entry for each of the job's logins. A web server knows the user only of Basic.
-    pub fn of_job<'u>(users: impl Iterator<Item = Option<&'u str>>) -> io::Result<Writers> {
+    pub fn of_job<'u>(users: impl Iterator<Item = Option<&'u str>>) -> io::Result<BlockedWriters> {
         let is_plain = |user: &&str| {
             user.chars()
-                .all(|sign| sign.is_ascii_alphanumeric() || "-_.@+".contains(sign))
+                .all(|character| character.is_ascii_alphanumeric() || "-_.@+".contains(character))
         };
         let users: Option<BTreeSet<&str>> = users.map(|user| user.filter(is_plain)).collect();
         match users.filter(|users| !users.is_empty()) {
-            Some(users) => Ok(Writers::Users(users.into_iter().map(str::to_owned).collect())),
+            Some(users) => Ok(BlockedWriters::Users(
+                users.into_iter().map(str::to_owned).collect(),
+            )),
             None => Err(io::Error::other(
                 "a web server can close its folders to the job alone only if the job logs in by Basic, with a user of letters, \
                  digits and -_.@+. Leave out --lock-down account, or `lock_down: account` in the listener: then only the gate \
@@ -129,7 +135,9 @@ impl Writers {
 
     /// A regular expression for the users. Some servers ignore letter case when they check a login.
     fn pattern(&self) -> Option<String> {
-        let Writers::Users(users) = self else { return None };
+        let BlockedWriters::Users(users) = self else {
+            return None;
+        };
         let each = Vec::from_iter(
             users
                 .iter()
@@ -140,8 +148,8 @@ impl Writers {
 
     fn in_words(&self) -> String {
         match self {
-            Writers::All => "Other applications can no longer write there either. With `lock_down: account` in the listener, they can.".into(),
-            Writers::Users(users) => format!("This stops only {}.", users.join(" and ")),
+            BlockedWriters::All => "Other applications can no longer write there either. With `lock_down: account` in the listener, they can.".into(),
+            BlockedWriters::Users(users) => format!("This stops only {}.", users.join(" and ")),
         }
     }
 }
@@ -165,9 +173,9 @@ impl WebServer {
     pub fn close(
         self,
         url: &Endpoint,
-        folders: &[Folder],
+        folders: &[ProtectedFolder],
         gates: &[IpNet],
-        writers: &Writers,
+        writers: &BlockedWriters,
     ) -> io::Result<String> {
         if folders
             .iter()
@@ -191,7 +199,7 @@ impl WebServer {
         let unreadable = folders
             .iter()
             .filter(|folder| !folder.reads.iter().any(|read| read == "GET"));
-        let unreadable = String::from_iter(unreadable.map(|Folder { path, .. }| {
+        let unreadable = String::from_iter(unreadable.map(|ProtectedFolder { path, .. }| {
             format!(" In {path}, that includes GET, because safe_methods counts it as a write.")
         }));
         Ok(format!(
@@ -203,18 +211,18 @@ impl WebServer {
 }
 
 /// `limit_except` would turn off checks of the location, such as an `if`. These lines can only refuse.
-fn in_nginx(folders: &[Folder], gates: &[IpNet], writers: &Writers) -> io::Result<String> {
+fn in_nginx(folders: &[ProtectedFolder], gates: &[IpNet], writers: &BlockedWriters) -> io::Result<String> {
     if gates.iter().any(|gate| gate.prefix_len() < gate.max_prefix_len()) {
         return Err(io::Error::other(
             "the lines for nginx take no network; give --gate single addresses, or write `lock_down: network` in the listener",
         ));
     }
-    let gates = Vec::from_iter(gates.iter().map(|gate| format!(r"\Q{}\E ", shown(gate)))).join("|");
+    let gates = Vec::from_iter(gates.iter().map(|gate| format!(r"\Q{}\E ", format_network(gate)))).join("|");
     // The user stands first, and ends at a colon, which it can't contain.
     let (variable, user) = writers
         .pattern()
         .map_or(Default::default(), |users| ("$remote_user:", users + ":"));
-    let denial = |Folder { path, reads }: &Folder| {
+    let denial = |ProtectedFolder { path, reads }: &ProtectedFolder| {
         let unless_read = String::from_iter(reads.iter().map(|method| format!("{method} |")));
         let unless_read = unless_read
             .strip_suffix('|')
@@ -226,7 +234,7 @@ fn in_nginx(folders: &[Folder], gates: &[IpNet], writers: &Writers) -> io::Resul
     };
     let denials = String::from_iter(folders.iter().map(denial));
     // Apache checks the target of a MOVE or COPY by itself. The field is not decoded, and may begin with a host.
-    let of_target = |folder: &Folder| {
+    let of_target = |folder: &ProtectedFolder| {
         let signs = String::from_iter(folder.path.bytes().map(|byte| match byte {
             b'/' => "/+".into(),
             _ if byte.is_ascii_alphanumeric() => char::from(byte).to_string(),
@@ -247,13 +255,13 @@ fn in_nginx(folders: &[Folder], gates: &[IpNet], writers: &Writers) -> io::Resul
 }
 
 /// `Require method` takes only the methods that a module has registered.
-fn in_apache(folders: &[Folder], gates: &[IpNet], writers: &Writers) -> String {
+fn in_apache(folders: &[ProtectedFolder], gates: &[IpNet], writers: &BlockedWriters) -> String {
     let others = writers
         .pattern()
         .map(|users| format!("\n    Require expr \"%{{REMOTE_USER}} !~ /^{users}$/\""));
     let others = others.unwrap_or_default();
-    let gates = Vec::from_iter(gates.iter().map(shown)).join(" ");
-    String::from_iter(folders.iter().map(|Folder { path, reads }| {
+    let gates = Vec::from_iter(gates.iter().map(format_network)).join(" ");
+    String::from_iter(folders.iter().map(|ProtectedFolder { path, reads }| {
         let reads = Vec::from_iter(reads.iter().map(|method| format!("'{method}'"))).join(", ");
         let readers = match reads.is_empty() {
             true => String::new(),

@@ -4,41 +4,41 @@ use std::io;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 
-use crate::clients::http::{Login, PASSWORD};
-use crate::setup::draft::existing::Listener;
-use crate::setup::draft::{Draft, Yaml, yaml};
-use crate::setup::stores::location::Location;
+use crate::clients::http::{HttpStoreLogin, PASSWORD};
+use crate::setup::draft::existing::ExistingListener;
+use crate::setup::draft::{ConfigDraft, Yaml, yaml};
+use crate::setup::stores::location::HttpLocation;
 
 /// The entries of `clients`. There are none unless the gate can check the login of each folder.
 pub(super) async fn clients(
-    draft: &mut Draft,
+    draft: &mut ConfigDraft,
     listener: &str,
-    folders: &[Location<'_>],
+    folders: &[HttpLocation<'_>],
 ) -> io::Result<Vec<Yaml>> {
     let store = folders[0].url.address();
     if folders
         .iter()
-        .any(|folder| matches!(folder.login, Login::Anonymous))
+        .any(|folder| matches!(folder.login, HttpStoreLogin::Anonymous))
     {
         draft.steps.without_password.push(store.clone());
     }
     for folder in folders {
-        if let Some(why) = obstacle(draft, folder).await? {
-            draft.note_no_login(&store, &why);
+        if let Some(why) = why_login_is_unchecked(draft, folder).await? {
+            draft.add_no_login_risk(&store, &why);
             return Ok(Vec::new());
         }
     }
     let mut logins = Vec::new();
     for folder in folders {
-        if let Login::Password { user, password } = &folder.login
+        if let HttpStoreLogin::Password { user, password } = &folder.login
             && !logins.contains(&(user, password))
         {
             logins.push((user, password));
         }
     }
     let client = |(user, password): (&Option<String>, &String)| {
-        let file = draft.secret(&format!("{listener}-job-password"), password)?;
-        draft.note_login();
+        let file = draft.add_secret(&format!("{listener}-job-password"), password)?;
+        draft.add_login_risk();
         Ok(match user {
             Some(user) => yaml! { name: "job", basic: yaml! { username: &**user, password_file: file } },
             None => yaml! { name: "job", bearer: yaml! { token_file: file } },
@@ -48,10 +48,10 @@ pub(super) async fn clients(
 }
 
 /// Whether a listener of the file asks the right site, and takes the logins of these folders.
-pub(super) fn is_taken_by(listener: &Listener, folders: &[Location<'_>]) -> bool {
+pub(super) fn is_accepted_by(listener: &ExistingListener, folders: &[HttpLocation<'_>]) -> bool {
     let clients = listener.clients.as_array().map(Vec::as_slice).unwrap_or_default();
-    let is_taken = |folder: &Location<'_>| match &folder.login {
-        Login::Password { user, password } => clients.iter().any(|client| {
+    let is_taken = |folder: &HttpLocation<'_>| match &folder.login {
+        HttpStoreLogin::Password { user, password } => clients.iter().any(|client| {
             let file = client["basic"]["password_file"]
                 .as_str()
                 .or(client["bearer"]["token_file"].as_str());
@@ -59,17 +59,21 @@ pub(super) fn is_taken_by(listener: &Listener, folders: &[Location<'_>]) -> bool
             client["basic"]["username"].as_str() == user.as_deref()
                 && known.is_some_and(|known| known.trim() == password)
         }),
-        Login::Anonymous | Login::S3(_) => clients.is_empty(),
+        HttpStoreLogin::Anonymous | HttpStoreLogin::S3(_) => clients.is_empty(),
     };
     let url = folders[0].url;
     listener.has_url_of(url) && listener.upstream["host"] == url.host() && folders.iter().all(is_taken)
 }
 
 /// Why the gate can't check the login for this folder.
-async fn obstacle(draft: &mut Draft, folder: &Location<'_>) -> io::Result<Option<String>> {
-    let Login::Password { user, password } = &folder.login else {
+async fn why_login_is_unchecked(
+    draft: &mut ConfigDraft,
+    folder: &HttpLocation<'_>,
+) -> io::Result<Option<String>> {
+    let HttpStoreLogin::Password { user, password } = &folder.login else {
         // A second run could not replace the service's configuration, which would check no login.
-        if draft.wishes.is_for_unit && folder.anonymous.status() == 401 && folder.url.login().user.is_some() {
+        if draft.options.is_for_unit && folder.anonymous.status() == 401 && folder.url.login().user.is_some()
+        {
             return Err(io::Error::other(format!(
                 "the store asks for a login, and init has found no password; put it into {PASSWORD}. If the job logs in \
                  without one, leave the user out of the URL"
@@ -80,9 +84,9 @@ async fn obstacle(draft: &mut Draft, folder: &Location<'_>) -> io::Result<Option
     if user.is_none() && expires(password) {
         return Ok(Some("the job's token expires".into()));
     }
-    let answer = folder.read(&folder.login).await?;
-    if answer.status() == 401 {
-        let challenges = answer.headers().get_all("www-authenticate").iter();
+    let response = folder.read(&folder.login).await?;
+    if response.status() == 401 {
+        let challenges = response.headers().get_all("www-authenticate").iter();
         let challenges: String = challenges
             .flat_map(|value| value.to_str())
             .map(str::to_lowercase)
@@ -95,8 +99,8 @@ async fn obstacle(draft: &mut Draft, folder: &Location<'_>) -> io::Result<Option
         };
     }
     // Either all hosts may read, or the store trusts this one. No read tells which, and the gate checks the login anyway.
-    if answer.status() == folder.anonymous.status() {
-        draft.steps.note(format!(
+    if response.status() == folder.anonymous.status() {
+        draft.steps.add_note(format!(
             "{}: the store lets this host read without a login, so init could not test the job's.",
             folder.url.address()
         ));

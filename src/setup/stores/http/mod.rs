@@ -2,12 +2,12 @@
 
 mod account;
 mod claims;
-mod demands;
 mod direct;
 mod draft;
 mod file;
 mod lock_down;
 mod login;
+mod required_headers;
 mod rights;
 mod spellings;
 mod uploads;
@@ -17,117 +17,144 @@ use std::io;
 use async_trait::async_trait;
 
 pub(in crate::setup) use self::claims::WRITES;
-use self::file::{File, succeeded};
-use super::{Answers, Created, Data, Profile, Reception, Scratch, Store, Stranger, location, s3};
-use crate::clients::http::{Head, Login};
-use crate::clients::{ClientError, Rejection, connect};
+use self::file::{ScratchFile, succeeded};
+use super::{
+    AnonymousAccess, AnonymousClient, DataModel, FirstWrite, ScratchObject, StoreDriver, StoreProfile,
+    TrialResponses, location, s3,
+};
+use crate::clients::http::{HttpStoreLogin, OutgoingHead};
+use crate::clients::{ClientError, StoreErrorKind, connect};
 use crate::endpoint::Endpoint;
-use crate::hold::{OwnPort, Token};
-use crate::setup::draft::existing::Listener;
-use crate::setup::draft::{Draft, TrialRead};
-use crate::setup::outcome::Outcome;
-use crate::setup::place::{Gate, Place};
-use crate::setup::probe::{Probe, Verdict};
-use crate::setup::stores::request::Request;
-use crate::setup::stores::step::Step;
+use crate::hold::{HolderTokens, InternalPort};
+use crate::setup::draft::existing::ExistingListener;
+use crate::setup::draft::{ConfigDraft, TrialRead};
+use crate::setup::outcome::CheckOutcome;
+use crate::setup::probe::{BypassProbe, BypassVerdict};
+use crate::setup::stores::lock_down_options::LockDownOptions;
+use crate::setup::stores::step::LockDownStep;
+use crate::setup::target::{TargetGate, VerifyTarget};
 
-pub(super) struct Http;
+pub(super) struct HttpStore;
 
 #[async_trait(?Send)]
-impl Store for Http {
-    fn profile(&self) -> Profile {
-        Profile {
-            data: Data::Files,
+impl StoreDriver for HttpStore {
+    fn profile(&self) -> StoreProfile {
+        StoreProfile {
+            data: DataModel::Files,
             tolerates_bare_connection: true,
         }
     }
 
-    async fn draft(&self, draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
-        let (buckets, folders) = location::look(draft, urls).await?;
-        draft.steps.risk(LONG_REQUESTS);
+    async fn draft(&self, draft: &mut ConfigDraft, urls: &[&Endpoint]) -> io::Result<()> {
+        let (buckets, folders) = location::inspect(draft, urls).await?;
+        draft.steps.add_risk(LONG_REQUESTS);
         s3::add(draft, &buckets).await?;
         draft::add(draft, &folders).await
     }
 
-    async fn lock_down(&self, listener: &Listener, url: &Endpoint, request: &Request) -> io::Result<Step> {
+    async fn lock_down(
+        &self,
+        listener: &ExistingListener,
+        url: &Endpoint,
+        options: &LockDownOptions,
+    ) -> io::Result<LockDownStep> {
         match listener.s3.is_object() {
-            true => s3::lock_down::of_listener(listener, url, request).await,
-            false => lock_down::of_listener(listener, url, request).await,
+            true => s3::lock_down::of_listener(listener, url, options).await,
+            false => lock_down::of_listener(listener, url, options).await,
         }
     }
 
-    async fn migrate(&self, listener: &Listener, url: &Endpoint, draft: &mut Draft) -> io::Result<()> {
+    async fn migrate(
+        &self,
+        listener: &ExistingListener,
+        url: &Endpoint,
+        draft: &mut ConfigDraft,
+    ) -> io::Result<()> {
         s3::lock_down::migrate(listener, url, draft).await
     }
 
-    async fn compare_rights(&self, place: &Place, server: &Endpoint) -> Result<Outcome, ClientError> {
-        rights::compare(place, server).await
+    async fn compare_rights(
+        &self,
+        target: &VerifyTarget,
+        server: &Endpoint,
+    ) -> Result<CheckOutcome, ClientError> {
+        rights::compare(target, server).await
     }
 
-    async fn read_both_ways(&self, way: &TrialRead, port: &OwnPort) -> Result<Answers, ClientError> {
-        location::read_both_ways(way, port).await
+    async fn read_direct_and_via_gate(
+        &self,
+        trial_read: &TrialRead,
+        port: &InternalPort,
+    ) -> Result<TrialResponses, ClientError> {
+        location::read_direct_and_via_gate(trial_read, port).await
     }
 
-    async fn write_directly(&self, probe: &Probe<'_>) -> Result<Verdict, ClientError> {
+    async fn write_directly(&self, probe: &BypassProbe<'_>) -> Result<BypassVerdict, ClientError> {
         direct::attempt(probe).await
     }
 
-    fn scratch<'p>(&self, place: &'p Place) -> Box<dyn Scratch + 'p> {
-        Box::new(File::new(place))
+    fn scratch<'p>(&self, target: &'p VerifyTarget) -> Box<dyn ScratchObject + 'p> {
+        Box::new(ScratchFile::new(target))
     }
 
-    async fn receive(&self, stranger: Stranger<'_>, url: &Endpoint) -> Result<Reception, ClientError> {
-        let head = Head {
+    async fn try_anonymous(
+        &self,
+        client: AnonymousClient<'_>,
+        url: &Endpoint,
+    ) -> Result<AnonymousAccess, ClientError> {
+        let head = OutgoingHead {
             method: "GET",
-            host: stranger.host.unwrap_or(url.host()),
-            target: stranger.name,
+            host: client.host.unwrap_or(url.host()),
+            target: client.name,
             fields: &[],
         };
-        let answer = Login::Anonymous.ask(connect(url).await?, head, b"").await?;
-        match answer.status().as_u16() {
-            200..=299 | 404 => Ok(Reception::Admitted),
-            401 | 403 => Ok(Reception::Refused),
+        let response = HttpStoreLogin::Anonymous
+            .send(connect(url).await?, head, b"")
+            .await?;
+        match response.status().as_u16() {
+            200..=299 | 404 => Ok(AnonymousAccess::Admitted),
+            401 | 403 => Ok(AnonymousAccess::Refused),
             _ => Err(ClientError::Rejected {
-                kind: Rejection::Other,
-                message: format!("a read without a login gets {}", answer.status()),
+                kind: StoreErrorKind::Other,
+                message: format!("a read without a login gets {}", response.status()),
             }),
         }
     }
 }
 
 #[async_trait(?Send)]
-impl Scratch for File<'_> {
-    async fn create(&mut self, token: &Token) -> Result<Created, ClientError> {
-        if self.place.is_exact() {
-            return claims::raise(self, token).await.map(|()| Created::Claim(None));
+impl ScratchObject for ScratchFile<'_> {
+    async fn create(&mut self, token: &HolderTokens) -> Result<FirstWrite, ClientError> {
+        if self.target.is_exact() {
+            return claims::raise(self, token).await.map(|()| FirstWrite::Claim(None));
         }
-        let answer = self.first_put(token).await?;
-        let status = answer.status();
+        let response = self.first_put(token).await?;
+        let status = response.status();
         self.is_claimed = claims::may_stand_in(self, status).await?;
         match self.is_claimed {
             true => claims::raise(self, token)
                 .await
-                .map(|()| Created::Claim(Some(status))),
-            false => succeeded(answer).map(|_| Created::Object),
+                .map(|()| FirstWrite::Claim(Some(status))),
+            false => succeeded(response).map(|_| FirstWrite::Object),
         }
     }
 
-    async fn change(&mut self, gate: &Gate, token: &Token) -> Result<(), ClientError> {
+    async fn change(&mut self, gate: &TargetGate, token: &HolderTokens) -> Result<(), ClientError> {
         match self.is_claimed {
             true => claims::try_late(self, gate, token).await,
             false => succeeded(self.put(gate, token, "late").await?).map(drop),
         }
     }
 
-    async fn is_unchanged(&mut self, _: &Token) -> Result<bool, ClientError> {
-        self.is_at(&self.place.subject).await
+    async fn is_unchanged(&mut self, _: &HolderTokens) -> Result<bool, ClientError> {
+        self.is_at(&self.target.subject).await
     }
 
-    async fn remove(&mut self, token: &Token) -> Result<(), ClientError> {
+    async fn remove(&mut self, token: &HolderTokens) -> Result<(), ClientError> {
         self.delete(token).await
     }
 
-    async fn check_spellings(&mut self, _: &Token) -> Result<Outcome, ClientError> {
+    async fn check_spellings(&mut self, _: &HolderTokens) -> Result<CheckOutcome, ClientError> {
         spellings::check(self).await
     }
 
@@ -135,7 +162,7 @@ impl Scratch for File<'_> {
         spellings::lacks_s3(self).await
     }
 
-    async fn check_cut_upload(&mut self, token: &Token) -> Result<Outcome, ClientError> {
+    async fn check_cut_upload(&mut self, token: &HolderTokens) -> Result<CheckOutcome, ClientError> {
         uploads::check(self, token).await
     }
 }

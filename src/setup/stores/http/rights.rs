@@ -6,47 +6,47 @@ use regex::Regex;
 use serde_json::Value;
 
 use super::account::{self, get};
-use super::file::File;
+use super::file::ScratchFile;
 use crate::clients::ClientError;
-use crate::clients::http::{Login, s3_code};
+use crate::clients::http::{HttpStoreLogin, s3_code};
 use crate::endpoint::Endpoint;
-use crate::setup::outcome::Outcome;
-use crate::setup::place::Place;
+use crate::setup::outcome::CheckOutcome;
+use crate::setup::target::VerifyTarget;
 
 /// The gate has taken a write of the scratch file.
-pub(super) async fn compare(place: &Place, server: &Endpoint) -> Result<Outcome, ClientError> {
-    let mut file = File::new(place);
-    let reads_through_gate = file.read(&place.subject).await.is_ok();
-    let has_copy = place
+pub(super) async fn compare(target: &VerifyTarget, server: &Endpoint) -> Result<CheckOutcome, ClientError> {
+    let mut file = ScratchFile::new(target);
+    let reads_through_gate = file.read(&target.subject).await.is_ok();
+    let has_copy = target
         .gates
         .iter()
         .filter_map(|gate| gate.report())
         .any(|report| report.has_copied_user);
-    if !matches!(file.login, Login::S3(_)) {
-        return Ok(Outcome::Unknown("the job has no keys".into()));
+    if !matches!(file.login, HttpStoreLogin::S3(_)) {
+        return Ok(CheckOutcome::Unknown("the job has no keys".into()));
     }
-    let lost = lost_right(place, server, &file.login, reads_through_gate).await;
+    let lost = lost_right(target, server, &file.login, reads_through_gate).await;
     Ok(match (lost, has_copy) {
-        (Ok(Some(lost)), true) => Outcome::failure(format!("{lost}. {COPY}")),
-        (Ok(Some(lost)), false) => Outcome::warning(format!(
+        (Ok(Some(lost)), true) => CheckOutcome::failure(format!("{lost}. {COPY}")),
+        (Ok(Some(lost)), false) => CheckOutcome::warning(format!(
             "{lost}. The gate lends its own login. If the job is to lose that too, remove it from the listener's clients"
         )),
-        (_, true) => Outcome::warning(COPY.into()),
-        (Ok(None), false) => {
-            Outcome::Shown("the store takes the job's keys, and lets them read here as the gate does".into())
-        }
+        (_, true) => CheckOutcome::warning(COPY.into()),
+        (Ok(None), false) => CheckOutcome::Shown(
+            "the store takes the job's keys, and lets them read here as the gate does".into(),
+        ),
         (Err(error), false) => return Err(error),
     })
 }
 
 async fn lost_right(
-    place: &Place,
+    target: &VerifyTarget,
     server: &Endpoint,
-    login: &Login,
+    login: &HttpStoreLogin,
     reads_through_gate: bool,
 ) -> Result<Option<&'static str>, ClientError> {
-    let answer = get(server, login, &place.subject).await?;
-    match s3_code(&answer) {
+    let response = get(server, login, &target.subject).await?;
+    match s3_code(&response) {
         Some("InvalidAccessKeyId" | "SignatureDoesNotMatch") => {
             return Ok(Some("the store refuses the job's keys, but the gate takes them"));
         }
@@ -58,8 +58,8 @@ async fn lost_right(
         _ => {}
     }
     // The lock-down denies a direct write, so only the job's policies show whether it would be allowed.
-    let policy = account::policy(&server.with_place(&place.path), login).await?;
-    let object = format!("arn:aws:s3:::{}/{}", place.path, place.name);
+    let policy = account::policy(&server.with_path(&target.path), login).await?;
+    let object = format!("arn:aws:s3:::{}/{}", target.path, target.name);
     let may_write = !policy.is_object() || may_allow(&policy, "s3:PutObject", &object);
     Ok((!may_write)
         .then_some("the job may write here through the gate, but none of its policies allows that"))

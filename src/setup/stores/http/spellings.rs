@@ -1,48 +1,48 @@
 //! The other spellings of a path that some store takes for the same file.
 
-use super::file::File;
+use super::file::ScratchFile;
 use crate::base::percent::encoded_path;
-use crate::clients::{ClientError, Rejection};
-use crate::setup::outcome::Outcome;
-use crate::setup::place::Gate;
-use crate::setup::stores::spelling::{self, FOLD, Spelling, other_case};
+use crate::clients::{ClientError, StoreErrorKind};
+use crate::setup::outcome::CheckOutcome;
+use crate::setup::stores::spelling::{self, AlternativeSpelling, FOLD, other_case};
+use crate::setup::target::TargetGate;
 
-pub(super) async fn check(file: &mut File<'_>) -> Result<Outcome, ClientError> {
-    let place = file.place;
-    if place.is_exact() {
-        return Ok(Outcome::Unknown(
+pub(super) async fn check(file: &mut ScratchFile<'_>) -> Result<CheckOutcome, ClientError> {
+    let verify_target = file.target;
+    if verify_target.is_exact() {
+        return Ok(CheckOutcome::Unknown(
             "only you know the store's other names for this path. Try each with `fencegate explain`".into(),
         ));
     }
     let is_same = async |target: &str| {
         if file.is_claimed {
             let message = format!("{target} lacks this fence, and no file shows whether it is the same data");
-            let kind = Rejection::Other;
+            let kind = StoreErrorKind::Other;
             return Err(ClientError::Rejected { kind, message });
         }
         match file.is_at(target).await {
-            Err(ClientError::Rejected { kind, .. }) if kind != Rejection::Internal => Ok(false),
+            Err(ClientError::Rejected { kind, .. }) if kind != StoreErrorKind::Internal => Ok(false),
             read => read,
         }
     };
     spelling::check(
-        place,
-        &of_path(&format!("{}/{}", place.path, place.name)),
+        verify_target,
+        &of_path(&format!("{}/{}", verify_target.path, verify_target.name)),
         is_same,
     )
     .await
 }
 
 /// With the key `s3`, a gate reads a bucket in the host or refuses that host.
-pub(super) async fn lacks_s3(file: &mut File<'_>) -> Option<&'static str> {
-    let mut reports = file.place.gates.iter().filter_map(Gate::report);
+pub(super) async fn lacks_s3(file: &mut ScratchFile<'_>) -> Option<&'static str> {
+    let mut reports = file.target.gates.iter().filter_map(TargetGate::report);
     reports.find(|report| !report.knows_s3)?;
-    let _any_answer_shows_the_store = file.read(&format!("{}_", file.place.subject)).await;
+    let _any_response_shows_the_store = file.read(&format!("{}_", file.target.subject)).await;
     file.is_s3.then_some(WITHOUT_S3)
 }
 
 /// Other targets for a path, each with the cure if it gets past the fence. Each differs in one segment or slash.
-fn of_path(path: &str) -> Vec<Spelling> {
+fn of_path(path: &str) -> Vec<AlternativeSpelling> {
     let segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
     let mut all = Vec::new();
     for (at, segment) in segments.iter().enumerate() {

@@ -9,16 +9,16 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use tokio::time::sleep;
 
-use super::file::{File, host};
-use crate::base::Buf;
-use crate::clients::http::{Head, Login};
-use crate::clients::{ClientError, Rejection, in_time};
-use crate::hold::Token;
-use crate::setup::outcome::Outcome;
+use super::file::{ScratchFile, host};
+use crate::base::ByteBuf;
+use crate::clients::http::{HttpStoreLogin, OutgoingHead};
+use crate::clients::{ClientError, StoreErrorKind, with_step_timeout};
+use crate::hold::HolderTokens;
+use crate::setup::outcome::CheckOutcome;
 use crate::wire::http1::{HeaderStorage, find_head_end, parse_response};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Framing {
+enum UploadFraming {
     Length,
     Chunked,
     /// S3's own chunks, with a checksum behind them.
@@ -27,55 +27,58 @@ enum Framing {
     AwsSigned,
 }
 
-pub(super) async fn check(file: &mut File<'_>, token: &Token) -> Result<Outcome, ClientError> {
-    let place = file.place;
-    if !place.gates[0].report().is_some_and(|report| report.cuts_uploads) {
+pub(super) async fn check(
+    file: &mut ScratchFile<'_>,
+    token: &HolderTokens,
+) -> Result<CheckOutcome, ClientError> {
+    let target = file.target;
+    if !target.gates[0].report().is_some_and(|report| report.cuts_uploads) {
         return Ok(
-            match place
+            match target
                 .gates
                 .iter()
                 .any(|gate| gate.report().is_some_and(|report| report.cuts_uploads))
             {
-                true => {
-                    Outcome::failure("the gates differ in upstream.commit_point; give all the same".into())
-                }
-                false => Outcome::Shown("with commit_point: first_byte, the gate cuts no upload".into()),
+                true => CheckOutcome::failure(
+                    "the gates differ in upstream.commit_point; give all the same".into(),
+                ),
+                false => CheckOutcome::Shown("with commit_point: first_byte, the gate cuts no upload".into()),
             },
         );
     }
     if file.is_claimed {
-        return Ok(Outcome::Unknown(
+        return Ok(CheckOutcome::Unknown(
             "no scratch file was written; if the store may keep half an upload, set commit_point: first_byte"
                 .into(),
         ));
     }
     let fails = |what: String| {
-        Ok(Outcome::failure(format!(
+        Ok(CheckOutcome::failure(format!(
             "the store keeps half an upload: {what}; set commit_point: first_byte in the listener's upstream"
         )))
     };
-    if in_time(file.delete(token)).await.is_err() {
-        return Ok(Outcome::Unknown(
+    if with_step_timeout(file.delete(token)).await.is_err() {
+        return Ok(CheckOutcome::Unknown(
             "the scratch file can't be removed, so no larger one is written".into(),
         ));
     }
     // Some stores replace a file at once, but write a new one in place.
-    if has_effect(file, token, Framing::Length).await? {
+    if has_effect(file, token, UploadFraming::Length).await? {
         return fails("one that was cut has left a new file".into());
     }
     let mut tried = Vec::new();
     for (framing, name, letter) in FRAMINGS {
         let is_possible = match framing {
-            Framing::Length | Framing::Chunked => true,
-            Framing::AwsTrailer => file.is_s3,
-            Framing::AwsSigned => matches!(file.login, Login::S3(_)),
+            UploadFraming::Length | UploadFraming::Chunked => true,
+            UploadFraming::AwsTrailer => file.is_s3,
+            UploadFraming::AwsSigned => matches!(file.login, HttpStoreLogin::S3(_)),
         };
         if !is_possible {
             continue;
         }
-        in_time(upload(file, token, framing, letter)).await?;
+        with_step_timeout(upload(file, token, framing, letter)).await?;
         if file
-            .read(&place.subject)
+            .read(&target.subject)
             .await?
             .is_some_and(|content| content == vec![letter; CHUNKS * CHUNK])
         {
@@ -86,39 +89,48 @@ pub(super) async fn check(file: &mut File<'_>, token: &Token) -> Result<Outcome,
         }
     }
     Ok(match tried.is_empty() {
-        true => Outcome::Unknown("the store takes no upload of 256 KiB".into()),
-        false => Outcome::Shown(format!(
+        true => CheckOutcome::Unknown("the store takes no upload of 256 KiB".into()),
+        false => CheckOutcome::Shown(format!(
             "an upload without its last byte has no effect: {}",
             tried.join(", ")
         )),
     })
 }
 
-async fn has_effect(file: &mut File<'_>, token: &Token, framing: Framing) -> Result<bool, ClientError> {
+async fn has_effect(
+    file: &mut ScratchFile<'_>,
+    token: &HolderTokens,
+    framing: UploadFraming,
+) -> Result<bool, ClientError> {
     let before = content(file).await?;
-    in_time(upload(file, token, framing, CUT)).await?;
+    with_step_timeout(upload(file, token, framing, CUT)).await?;
     sleep(PAUSE).await;
     Ok(content(file).await? != before)
 }
 
-async fn content(file: &mut File<'_>) -> Result<Option<Bytes>, ClientError> {
-    match file.read(&file.place.subject).await {
+async fn content(file: &mut ScratchFile<'_>) -> Result<Option<Bytes>, ClientError> {
+    match file.read(&file.target.subject).await {
         // Without the right to list, S3 refuses the read of a missing file.
-        Err(error) if error.rejection() == Some(Rejection::Forbidden) => Ok(None),
+        Err(error) if error.rejection() == Some(StoreErrorKind::Forbidden) => Ok(None),
         read => read,
     }
 }
 
 /// Uploads a file that has only this byte. With [`CUT`], the upload ends before the last one.
-async fn upload(file: &mut File<'_>, token: &Token, framing: Framing, byte: u8) -> io::Result<()> {
-    let gate = &file.place.gates[0];
+async fn upload(
+    file: &mut ScratchFile<'_>,
+    token: &HolderTokens,
+    framing: UploadFraming,
+    byte: u8,
+) -> io::Result<()> {
+    let gate = &file.target.gates[0];
     let port = token.port(&gate.url)?;
-    let request = request(file, (&host(gate, &port), &file.place.subject), framing, byte)?;
+    let request = request(file, (&host(gate, &port), &file.target.subject), framing, byte)?;
     let len = memchr::memrchr(CUT, &request)
         .filter(|_| byte == CUT)
         .unwrap_or(request.len());
     let mut stream = port.connect().await?;
-    let mut inbox = Buf::default();
+    let mut inbox = ByteBuf::default();
     let _may_be_refused_early = stream.write_all(&request[..len]).await;
     if byte == CUT {
         sleep(PAUSE).await;
@@ -126,8 +138,8 @@ async fn upload(file: &mut File<'_>, token: &Token, framing: Framing, byte: u8) 
     }
     while matches!(stream.read(&mut inbox).await, Ok(1..)) {}
     let head = &inbox.filled()[..find_head_end(inbox.filled(), 0).unwrap_or(0)];
-    if let Ok(answer) = parse_response(head, "PUT", &mut HeaderStorage::new()) {
-        let versions = answer
+    if let Ok(response) = parse_response(head, "PUT", &mut HeaderStorage::new()) {
+        let versions = response
             .fields
             .iter()
             .filter(|field| field.name.eq_ignore_ascii_case("x-amz-version-id"));
@@ -137,7 +149,12 @@ async fn upload(file: &mut File<'_>, token: &Token, framing: Framing, byte: u8) 
     Ok(())
 }
 
-fn request(file: &File<'_>, (host, target): (&str, &str), framing: Framing, byte: u8) -> io::Result<Vec<u8>> {
+fn request(
+    file: &ScratchFile<'_>,
+    (host, target): (&str, &str),
+    framing: UploadFraming,
+    byte: u8,
+) -> io::Result<Vec<u8>> {
     let (login, content) = (&file.login, vec![byte; CHUNKS * CHUNK]);
     let len = content.len().to_string();
     let of_aws = [
@@ -147,13 +164,13 @@ fn request(file: &File<'_>, (host, target): (&str, &str), framing: Framing, byte
     ];
     // A hash would make the store refuse what it might keep from another client.
     let (fields, payload): (&[_], _) = match framing {
-        Framing::Length => (&[], "UNSIGNED-PAYLOAD"),
-        Framing::Chunked => (&[("transfer-encoding", "chunked")], "UNSIGNED-PAYLOAD"),
-        Framing::AwsTrailer => (&of_aws, "STREAMING-UNSIGNED-PAYLOAD-TRAILER"),
-        Framing::AwsSigned => (&of_aws[..2], "STREAMING-AWS4-HMAC-SHA256-PAYLOAD"),
+        UploadFraming::Length => (&[], "UNSIGNED-PAYLOAD"),
+        UploadFraming::Chunked => (&[("transfer-encoding", "chunked")], "UNSIGNED-PAYLOAD"),
+        UploadFraming::AwsTrailer => (&of_aws, "STREAMING-UNSIGNED-PAYLOAD-TRAILER"),
+        UploadFraming::AwsSigned => (&of_aws[..2], "STREAMING-AWS4-HMAC-SHA256-PAYLOAD"),
     };
-    let fields = Vec::from_iter(fields.iter().copied().chain(file.demand.fields("PUT")));
-    let head = Head {
+    let fields = Vec::from_iter(fields.iter().copied().chain(file.required_headers.fields("PUT")));
+    let head = OutgoingHead {
         method: "PUT",
         host,
         target,
@@ -161,16 +178,20 @@ fn request(file: &File<'_>, (host, target): (&str, &str), framing: Framing, byte
     };
     let mut fields = login.fields(head, SignableBody::Precomputed(payload.into()))?;
     let body = match (framing, login) {
-        (Framing::Length, _) => content,
-        (Framing::AwsSigned, Login::S3(keys)) => chunked(&content, keys.chunk_signer(&fields), ""),
-        (Framing::AwsTrailer, _) => {
+        (UploadFraming::Length, _) => content,
+        (UploadFraming::AwsSigned, HttpStoreLogin::S3(keys)) => {
+            chunked(&content, keys.chunk_signer(&fields), "")
+        }
+        (UploadFraming::AwsTrailer, _) => {
             let checksum = BASE64_STANDARD.encode(crc32c::crc32c(&content).to_be_bytes());
-            fields.extend((!matches!(login, Login::S3(_))).then(|| ("x-amz-content-sha256", payload.into())));
+            fields.extend(
+                (!matches!(login, HttpStoreLogin::S3(_))).then(|| ("x-amz-content-sha256", payload.into())),
+            );
             chunked(&content, |_| String::new(), &format!("{CHECKSUM}:{checksum}\r\n"))
         }
-        (Framing::Chunked | Framing::AwsSigned, _) => chunked(&content, |_| String::new(), ""),
+        (UploadFraming::Chunked | UploadFraming::AwsSigned, _) => chunked(&content, |_| String::new(), ""),
     };
-    fields.extend((framing != Framing::Chunked).then(|| ("content-length", body.len().to_string())));
+    fields.extend((framing != UploadFraming::Chunked).then(|| ("content-length", body.len().to_string())));
     let lines: String = fields
         .iter()
         .map(|(name, value)| format!("{name}: {value}\r\n"))
@@ -199,11 +220,11 @@ fn chunked(content: &[u8], mut extension: impl FnMut(&[u8]) -> String, trailer: 
 }
 
 /// Each has its name, and the byte of its whole upload.
-const FRAMINGS: [(Framing, &str, u8); 4] = [
-    (Framing::Length, "Content-Length", b'a'),
-    (Framing::Chunked, "chunked", b'b'),
-    (Framing::AwsTrailer, "aws-chunked", b'c'),
-    (Framing::AwsSigned, "signed chunks", b'd'),
+const FRAMINGS: [(UploadFraming, &str, u8); 4] = [
+    (UploadFraming::Length, "Content-Length", b'a'),
+    (UploadFraming::Chunked, "chunked", b'b'),
+    (UploadFraming::AwsTrailer, "aws-chunked", b'c'),
+    (UploadFraming::AwsSigned, "signed chunks", b'd'),
 ];
 /// No framing has this byte.
 const CUT: u8 = b'~';

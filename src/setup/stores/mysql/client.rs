@@ -6,22 +6,27 @@ use async_trait::async_trait;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts, OptsBuilder, Row};
 
-use super::Mysql;
+use super::MysqlStore;
 use crate::clients::ClientError;
 use crate::clients::mysql::{LOGIN_DENIED, at_local_port, log_in, options_for};
-use crate::endpoint::{Endpoint, Login, named_file, variable};
-use crate::locks::password::{at_home, in_my_cnf, own_user, private};
-use crate::setup::guard::Product;
-use crate::setup::stores::sql::{Database, Failure, Way, login_of};
+use crate::endpoint::{Endpoint, UrlLogin, named_file, variable};
+use crate::locks::password::{at_home, in_my_cnf, own_user, read_private};
+use crate::setup::guard::SqlProduct;
+use crate::setup::stores::sql::{SessionRoute, SqlDriver, SqlSessionError, login_of};
 use crate::wire::report::QUESTION_ATTRIBUTE;
 
 #[async_trait(?Send)]
-impl Database for Mysql {
-    async fn run(&self, way: Way<'_>, url: &Endpoint, statements: &[&str]) -> Result<Vec<String>, Failure> {
-        let mut connection = open(way, url).await.map_err(Failure::Login)?;
+impl SqlDriver for MysqlStore {
+    async fn run(
+        &self,
+        route: SessionRoute<'_>,
+        url: &Endpoint,
+        statements: &[&str],
+    ) -> Result<Vec<String>, SqlSessionError> {
+        let mut connection = open(route, url).await.map_err(SqlSessionError::Login)?;
         let rows = rows_of(&mut connection, statements).await;
         let _has_ended_already = connection.disconnect().await;
-        let rows = rows.map_err(|error| Failure::Statement(error.into()))?;
+        let rows = rows.map_err(|error| SqlSessionError::Statement(error.into()))?;
         Ok(rows.iter().filter_map(|row| row.get_opt(0)?.ok()).collect())
     }
 
@@ -34,8 +39,8 @@ impl Database for Mysql {
         "fencing_tokens"
     }
 
-    fn product(&self) -> Product {
-        Product::Mysql
+    fn product(&self) -> SqlProduct {
+        SqlProduct::Mysql
     }
 
     fn rights_for_proof(&self) -> &'static str {
@@ -59,12 +64,12 @@ async fn rows_of(connection: &mut Conn, statements: &[&str]) -> mysql_async::Res
     Ok(rows)
 }
 
-async fn open(way: Way<'_>, url: &Endpoint) -> Result<Conn, ClientError> {
-    let options = match way {
+async fn open(route: SessionRoute<'_>, url: &Endpoint) -> Result<Conn, ClientError> {
+    let options = match route {
         // A local port won't do: over TLS, only a gate takes a password that is encrypted for a connection without TLS.
-        Way::ToStore => options_for(url),
-        Way::Through { port, question } => match question {
-            Some(question) => at_local_port(port.number).connect_attribute(QUESTION_ATTRIBUTE, question),
+        SessionRoute::ToStore => options_for(url),
+        SessionRoute::Through { port, query } => match query {
+            Some(query) => at_local_port(port.number).connect_attribute(QUESTION_ATTRIBUTE, query),
             None => at_local_port(port.number),
         },
     };
@@ -81,14 +86,14 @@ async fn open(way: Way<'_>, url: &Endpoint) -> Result<Conn, ClientError> {
     }
 }
 
-pub(super) fn with_login(options: OptsBuilder, login: &Login) -> Opts {
+pub(super) fn with_login(options: OptsBuilder, login: &UrlLogin) -> Opts {
     let options = options.user(login.user.as_ref()).pass(login.password.as_ref());
-    options.db_name(Some(&login.place)).into()
+    options.db_name(Some(&login.path)).into()
 }
 
 pub(super) fn with_account(url: &Endpoint, warnings: &mut Vec<String>) -> Endpoint {
-    let Login { user, password, .. } = url.login();
-    let file = private(&at_home(".my.cnf", &variable), warnings).unwrap_or_default();
+    let UrlLogin { user, password, .. } = url.login();
+    let file = read_private(&at_home(".my.cnf", &variable), warnings).unwrap_or_default();
     let user = user.or_else(|| in_my_cnf(&file, "user")).or_else(own_user);
     let password = password
         .or_else(|| variable("MYSQL_PWD"))
@@ -98,7 +103,7 @@ pub(super) fn with_account(url: &Endpoint, warnings: &mut Vec<String>) -> Endpoi
 
 /// The client certificate and its key in `~/.my.cnf`, whichever program they are for and whoever can read the file.
 /// Without them, the server would refuse the login as a closed one does.
-pub(super) fn filed_pair() -> Option<(PathBuf, PathBuf)> {
+pub(super) fn client_cert_from_my_cnf() -> Option<(PathBuf, PathBuf)> {
     let bytes = std::fs::read(at_home(".my.cnf", &variable)).ok()?;
     let text = String::from_utf8_lossy(&bytes);
     let without_sections = text.lines().map(str::trim).filter(|line| !line.starts_with('['));

@@ -5,17 +5,17 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{DriverError, Error, Opts, OptsBuilder, SslOpts};
 use regex::Regex;
 
-use super::client::{PASSWORDS, filed_pair, with_login};
-use crate::clients::mysql::{self, COMMAND_DENIED, LOGIN_DENIED, UnknownPlugin, log_in, options_for};
-use crate::clients::{ClientError, in_time};
-use crate::endpoint::tls::{Mode, Tls};
+use super::client::{PASSWORDS, client_cert_from_my_cnf, with_login};
+use crate::clients::mysql::{self, COMMAND_DENIED, LOGIN_DENIED, UnknownPluginError, log_in, options_for};
+use crate::clients::{ClientError, with_step_timeout};
+use crate::endpoint::tls::{DatabaseTls, DatabaseTlsMode};
 use crate::endpoint::{Endpoint, UrlError};
-use crate::report::Refusal;
-use crate::setup::probe::{Probe, Verdict};
+use crate::report::GateRefusal;
+use crate::setup::probe::{BypassProbe, BypassVerdict};
 use crate::setup::stores::sql::login_of;
 
 /// Tries without TLS and with it, because an account with `REQUIRE SSL` is refused like an unknown one.
-pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, ClientError> {
+pub(super) async fn attempt(probe: &BypassProbe<'_>) -> Result<BypassVerdict, ClientError> {
     let login = login_of(probe.server)?;
     // The library would ask the server for these two.
     let options = options_for(probe.server)
@@ -27,15 +27,15 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, ClientError> {
         Ok(verdict) => return Ok(verdict),
         Err(Error::Io(error)) => {
             let verdict = probe.unreachable().await;
-            return Ok(verdict.unwrap_or(Verdict::Unknown(error.to_string())));
+            return Ok(verdict.unwrap_or(BypassVerdict::Unknown(error.to_string())));
         }
         Err(error) => judge(probe, &plain, &error),
     };
     Ok(without_tls.max(match write_over_tls(probe, &secure).await {
         Ok(verdict) => verdict,
         // An empty reason is the least, so the first verdict stays.
-        Err(Error::Driver(DriverError::NoClientSslFlagFromServer)) => Verdict::Closed(String::new()),
-        Err(Error::Io(error)) => Verdict::Unknown(format!(
+        Err(Error::Driver(DriverError::NoClientSslFlagFromServer)) => BypassVerdict::Closed(String::new()),
+        Err(Error::Io(error)) => BypassVerdict::Unknown(format!(
             "TLS fails: {error}. Name the server's authority with ?ssl-ca=FILE"
         )),
         Err(error) => judge(probe, &secure, &error),
@@ -43,7 +43,7 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, ClientError> {
 }
 
 fn tls(server: &Endpoint) -> Result<SslOpts, UrlError> {
-    let Tls {
+    let DatabaseTls {
         mode,
         authorities,
         pair,
@@ -51,20 +51,22 @@ fn tls(server: &Endpoint) -> Result<SslOpts, UrlError> {
     if let Some(path) = &authorities {
         std::fs::File::open(path).map_err(|error| UrlError::UnreadableFile(error.kind()))?;
     }
-    Ok(mysql::tls(authorities, pair.or_else(filed_pair), None)
-        .with_disable_built_in_roots(false)
-        .with_danger_skip_domain_validation(mode == Mode::VerifyCa)
-        .with_danger_accept_invalid_certs(mode == Mode::Require))
+    Ok(
+        mysql::tls(authorities, pair.or_else(client_cert_from_my_cnf), None)
+            .with_disable_built_in_roots(false)
+            .with_danger_skip_domain_validation(mode == DatabaseTlsMode::VerifyCa)
+            .with_danger_accept_invalid_certs(mode == DatabaseTlsMode::Require),
+    )
 }
 
 /// No file can vouch for MariaDB's automatic certificate. An impostor gains nothing from this exception: it has
 /// had the same login without TLS, and could also have said that it has no TLS.
-async fn write_over_tls(probe: &Probe<'_>, login: &Opts) -> Result<Verdict, Error> {
+async fn write_over_tls(probe: &BypassProbe<'_>, login: &Opts) -> Result<BypassVerdict, Error> {
     let checked = write(probe, login).await;
     if probe.server.asks_for_check() || !checked.as_ref().is_err_and(mysql::is_of_tls) {
         return checked;
     }
-    if !in_time(mysql::has_automatic_certificate(login))
+    if !with_step_timeout(mysql::has_automatic_certificate(login))
         .await
         .unwrap_or(false)
     {
@@ -79,55 +81,63 @@ async fn write_over_tls(probe: &Probe<'_>, login: &Opts) -> Result<Verdict, Erro
     .await
 }
 
-async fn write(probe: &Probe<'_>, login: &Opts) -> Result<Verdict, Error> {
-    let mut connection = in_time(log_in(login.clone(), None)).await?;
-    let verdict = match in_time(connection.query_drop(format!("DROP TABLE IF EXISTS {}", probe.name))).await {
-        Ok(()) => Verdict::Open(
+async fn write(probe: &BypassProbe<'_>, login: &Opts) -> Result<BypassVerdict, Error> {
+    let mut connection = with_step_timeout(log_in(login.clone(), None)).await?;
+    let verdict = match with_step_timeout(
+        connection.query_drop(format!("DROP TABLE IF EXISTS {}", probe.name)),
+    )
+    .await
+    {
+        Ok(()) => BypassVerdict::Open(
             "the server took DROP TABLE for a table that doesn't exist. Nothing was changed".into(),
         ),
         Err(Error::Server(error)) if error.code == COMMAND_DENIED => {
-            let grants: Vec<String> = in_time(connection.query("SHOW GRANTS")).await?;
+            let grants: Vec<String> = with_step_timeout(connection.query("SHOW GRANTS")).await?;
             let found = grants
                 .iter()
-                .filter_map(|grant| judge_grant(grant, &probe.server.login().place));
-            found.max().unwrap_or(Verdict::Closed(
+                .filter_map(|grant| judge_grant(grant, &probe.server.login().path));
+            found.max().unwrap_or(BypassVerdict::Closed(
                 "the user can log in, but may only read this database".into(),
             ))
         }
         Err(error) => return Err(error),
     };
     // A failed goodbye doesn't change the verdict.
-    drop(in_time(connection.disconnect()).await);
+    drop(with_step_timeout(connection.disconnect()).await);
     Ok(verdict)
 }
 
-fn judge(probe: &Probe<'_>, login: &Opts, error: &Error) -> Verdict {
+fn judge(probe: &BypassProbe<'_>, login: &Opts, error: &Error) -> BypassVerdict {
     if let Error::Other(cause) = error
-        && let Some(UnknownPlugin(name)) = cause.downcast_ref()
+        && let Some(UnknownPluginError(name)) = cause.downcast_ref()
     {
-        return Verdict::Unknown(format!(
+        return BypassVerdict::Unknown(format!(
             "the server asks for the plugin {name}, which fencegate lacks. MySQL also does that if there is no such account; \
              then create one for this host with ACCOUNT LOCK"
         ));
     }
     let Error::Server(error) = error else {
-        return Verdict::Unknown(error.to_string());
+        return BypassVerdict::Unknown(error.to_string());
     };
     let text = &error.message;
     match error.code {
-        _ if Refusal::in_sql_error(text).is_some() => Verdict::Gate,
-        HOST_DENIED | TLS_REQUIRED | LOCKED_IN_MYSQL | LOCKED_IN_MARIADB => Verdict::Closed(text.clone()),
+        _ if GateRefusal::in_sql_error(text).is_some() => BypassVerdict::Gate,
+        HOST_DENIED | TLS_REQUIRED | LOCKED_IN_MYSQL | LOCKED_IN_MARIADB => {
+            BypassVerdict::Closed(text.clone())
+        }
         LOGIN_DENIED | PLUGIN_DENIED if login.pass().is_none() => probe.lacks_credentials(PASSWORDS),
-        LOGIN_DENIED | PLUGIN_DENIED => Verdict::Closed(format!("{text}. A wrong password looks the same")),
-        _ => Verdict::Unknown(format!("the server says: {text}")),
+        LOGIN_DENIED | PLUGIN_DENIED => {
+            BypassVerdict::Closed(format!("{text}. A wrong password looks the same"))
+        }
+        _ => BypassVerdict::Unknown(format!("the server says: {text}")),
     }
 }
 
 /// `None` if this line of `SHOW GRANTS` allows no write in the database. The end of a line is never shown,
 /// because it may have the hash of a password.
-pub(super) fn judge_grant(line: &str, database: &str) -> Option<Verdict> {
+pub(super) fn judge_grant(line: &str, database: &str) -> Option<BypassVerdict> {
     let (grant, _user) = line.strip_prefix("GRANT ")?.split_once(" TO ")?;
-    let unclear = Verdict::Unknown(format!(
+    let unclear = BypassVerdict::Unknown(format!(
         "the user can log in and has the grant {grant}, which may allow writes"
     ));
     let columns = Regex::new(r" \([^)]*\)").expect("the pattern is valid");
@@ -149,7 +159,7 @@ pub(super) fn judge_grant(line: &str, database: &str) -> Option<Verdict> {
         return covers(scope, "mysql").then_some(unclear);
     }
     Some(match rights.iter().find(|right| WRITES.contains(right)) {
-        Some(right) => Verdict::Open(format!(
+        Some(right) => BypassVerdict::Open(format!(
             "the user can log in and has {right} on {scope}. Nothing was written"
         )),
         None => unclear,

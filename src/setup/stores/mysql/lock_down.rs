@@ -5,33 +5,39 @@ use std::io;
 
 use ipnet::IpNet;
 
-use super::Mysql;
-use super::facts::{Facts, NO_LOGIN};
+use super::MysqlStore;
+use super::server_info::{MysqlServerInfo, NO_LOGIN};
 use crate::base::lock_down::LockDown;
 use crate::endpoint::Endpoint;
-use crate::setup::draft::existing::Listener;
+use crate::setup::draft::existing::ExistingListener;
 use crate::setup::stores::firewall::Firewall;
-use crate::setup::stores::request::{Direction, Request, shown};
-use crate::setup::stores::sql::{Account, urls_of};
-use crate::setup::stores::step::Step;
+use crate::setup::stores::lock_down_options::{LockDownDirection, LockDownOptions, format_network};
+use crate::setup::stores::sql::{SqlAccount, urls_of};
+use crate::setup::stores::step::LockDownStep;
 
-pub(super) async fn of_listener(listener: &Listener, url: &Endpoint, request: &Request) -> io::Result<Step> {
+pub(super) async fn of_listener(
+    listener: &ExistingListener,
+    url: &Endpoint,
+    options: &LockDownOptions,
+) -> io::Result<LockDownStep> {
     if listener.lock_down == Some(LockDown::Network) {
-        return Firewall::of(url).step(url, request).await;
+        return Firewall::of(url).step(url, options).await;
     }
     // The step concerns whole accounts, and the job may have lost its right to a database.
     let urls = urls_of(listener, url, &[], Some(ANY_DATABASE))?;
-    let urls = Vec::from_iter(urls.iter().map(|url| url.with_place(ANY_DATABASE)));
-    let gates = request.gates_at(url, None).await?;
+    let urls = Vec::from_iter(urls.iter().map(|url| url.with_path(ANY_DATABASE)));
+    let gates = options.gates_at(url, None).await?;
     let mut steps = Vec::new();
-    for account in Account::all_of(&Mysql, &Vec::from_iter(&urls), &[]).await? {
-        let mut facts = Facts::ask(&account).await?.ok_or(io::Error::other(NO_LOGIN))?;
-        if !request.gates.is_empty() {
-            facts.gate = host_of(&gates)?;
+    for account in SqlAccount::all_of(&MysqlStore, &Vec::from_iter(&urls), &[]).await? {
+        let mut info = MysqlServerInfo::query(&account)
+            .await?
+            .ok_or(io::Error::other(NO_LOGIN))?;
+        if !options.gates.is_empty() {
+            info.gate = host_of(&gates)?;
         }
-        steps.push(match request.direction {
-            Direction::Close => close(&account, &facts).await?,
-            Direction::Open => open(&account.user, &facts),
+        steps.push(match options.direction {
+            LockDownDirection::Close => close(&account, &info).await?,
+            LockDownDirection::Open => open(&account.user, &info),
         });
     }
     Ok(steps.join("\n").into())
@@ -40,7 +46,7 @@ pub(super) async fn of_listener(listener: &Listener, url: &Endpoint, request: &R
 /// An account has one host, or one network of IPv4.
 fn host_of(gates: &[IpNet]) -> io::Result<String> {
     match gates {
-        [one] if one.prefix_len() == one.max_prefix_len() => Ok(shown(one)),
+        [one] if one.prefix_len() == one.max_prefix_len() => Ok(format_network(one)),
         [IpNet::V4(network)] => Ok(format!("{}/{}", network.network(), network.netmask())),
         _ => Err(io::Error::other(
             "an account has one host; give --gate one address, or one IPv4 network that has all gates and no job",
@@ -48,25 +54,25 @@ fn host_of(gates: &[IpNet]) -> io::Result<String> {
     }
 }
 
-pub(super) async fn close(account: &Account<'_>, facts: &Facts) -> io::Result<String> {
-    let grants = account.ask("SHOW GRANTS").await?;
+pub(super) async fn close(account: &SqlAccount<'_>, info: &MysqlServerInfo) -> io::Result<String> {
+    let grants = account.query("SHOW GRANTS").await?;
     let grants = Vec::from_iter(grants.iter().filter_map(|grant| without_account(grant)));
-    Ok(match facts.hosts == facts.gate {
-        true => copy_grants_again(&account.user, facts, &grants),
-        false => move_account(&account.user, facts, &grants),
+    Ok(match info.hosts == info.gate {
+        true => copy_grants_again(&account.user, info, &grants),
+        false => move_account(&account.user, info, &grants),
     })
 }
 
 /// Views, triggers and routines run as the old name. So a locked account with the job's grants takes that name, in the
 /// statement that moves the job's.
-fn move_account(user: &str, facts: &Facts, grants: &[&str]) -> String {
-    let Facts { gate, hosts, .. } = facts;
+fn move_account(user: &str, info: &MysqlServerInfo, grants: &[&str]) -> String {
+    let MysqlServerInfo { gate, hosts, .. } = info;
     // A gate that has moved can come back to an address at which it has left such an account.
     let make_room = match hosts.contains('%') {
         true => String::new(),
         false => format!(
             "\n    {}",
-            drop_accounts(&format!("{} AND host = '{gate}'", stand_ins(user, facts)))
+            drop_accounts(&format!("{} AND host = '{gate}'", stand_ins(user, info)))
         ),
     };
     let stand_in = format!("'fencegate_locked'@'{hosts}'");
@@ -85,80 +91,80 @@ fn move_account(user: &str, facts: &Facts, grants: &[&str]) -> String {
          SET @failed = 0, @step = NULL; DROP USER IF EXISTS {stand_in}; CREATE USER {stand_in} REQUIRE SUBJECT '{SUBJECT}' ACCOUNT LOCK; {COUNT_ERRORS}{copies}\n    \
          SET @step = IF(@failed OR {is_moved}, {}, {}); {RUN}\n\
          Then KILL the sessions of {user} from other hosts, and lock its further accounts.",
-        text(&format!("DROP USER {stand_in}")),
-        text(&rename),
+        string_literal(&format!("DROP USER {stand_in}")),
+        string_literal(&rename),
     )
 }
 
 /// Through a view or a routine of the old name, the job would keep a right that it has lost.
-fn copy_grants_again(user: &str, facts: &Facts, grants: &[&str]) -> String {
-    let stand_ins = stand_ins(user, facts);
+fn copy_grants_again(user: &str, info: &MysqlServerInfo, grants: &[&str]) -> String {
+    let stand_ins = stand_ins(user, info);
     let is_unclear = format!(
         "NOT EXISTS (SELECT 1 {stand_ins}) AND EXISTS (SELECT 1 {})",
-        accounts(user, facts, is_locked(facts))
+        accounts(user, info, is_locked(info))
     );
     let why = "fencegate: a locked account of the job has a password. If the lock-down has left it then run ALTER USER with REQUIRE SUBJECT";
     let stop = stop_if(&is_unclear, &format!("{why} '{SUBJECT}' for it"));
     let open = format!(
         "host LIKE '%|%%' ESCAPE '|' AND x509_subject <> '{SUBJECT}' AND ({}) IS NOT TRUE",
-        is_locked(facts)
+        is_locked(info)
     );
     let stop_if_open = stop_if(
-        &format!("EXISTS (SELECT 1 {})", accounts(user, facts, &open)),
+        &format!("EXISTS (SELECT 1 {})", accounts(user, info, &open)),
         "fencegate: the user of the job has an open account with % in its host. Run ALTER USER with ACCOUNT LOCK for it. Then apply this step again",
     );
     let mark = format!(
         "SET @step = IFNULL(CONCAT('ALTER USER ', @locked, {}), 'DO 0'); {RUN}",
-        text(&format!(" REQUIRE SUBJECT '{SUBJECT}'"))
+        string_literal(&format!(" REQUIRE SUBJECT '{SUBJECT}'"))
     );
     let warning = format!(
         "SELECT CONCAT('The password of ', QUOTE(user), '@', QUOTE(host), ' has no effect. The job has the account at {}.') AS warning \
          {stand_ins} AND authentication_string <> '';",
-        facts.gate
+        info.gate
     );
     let statements = ["REVOKE ALL PRIVILEGES, GRANT OPTION FROM "].iter().chain(grants);
     let statements = statements.map(|start| {
         format!(
             "\n    SET @step = IFNULL(CONCAT({}, @locked), 'DO 0'); {RUN}",
-            text(start)
+            string_literal(start)
         )
     });
     format!(
         "MySQL: the job's account '{user}'@'{}' is only for the gate. An earlier lock-down may have left a locked\n\
          account for its views and routines. This gives that account the job's present grants. Run it as an administrator:\n    \
          {stop}\n    {warning}\n    {} {mark}{}\n    {stop_if_open}",
-        facts.gate,
+        info.gate,
         list_accounts(&stand_ins),
         String::from_iter(statements)
     )
 }
 
 /// Each move has left a locked account. The first one has the job's hosts, which are usually a pattern.
-fn open(user: &str, facts: &Facts) -> String {
+fn open(user: &str, info: &MysqlServerInfo) -> String {
     let spare = "'fencegate_locked'@'%'";
     let rename = [
         format!("RENAME USER '{user}'@"),
-        format!(" TO {spare}, '{user}'@'{}' TO '{user}'@", facts.hosts),
+        format!(" TO {spare}, '{user}'@'{}' TO '{user}'@", info.hosts),
     ];
     let is_still_there = format!(
         "EXISTS (SELECT 1 FROM mysql.user WHERE user = '{user}' AND host = '{}')",
-        facts.hosts
+        info.hosts
     );
     // With such hosts, the account is open already.
-    let stop = (!facts.hosts.contains('%')).then(|| {
-        let is_unknown = format!("{is_still_there} AND NOT EXISTS (SELECT 1 {})", stand_ins(user, facts));
+    let stop = (!info.hosts.contains('%')).then(|| {
+        let is_unknown = format!("{is_still_there} AND NOT EXISTS (SELECT 1 {})", stand_ins(user, info));
         let why = "fencegate: no account of the lock-down shows the earlier hosts of the job. Drop any locked account with these hosts and use RENAME USER";
         stop_if(&is_unknown, why) + "\n    "
     });
     let stop = stop.unwrap_or_default();
-    let [start, middle] = rename.map(|part| text(&part));
+    let [start, middle] = rename.map(|part| string_literal(&part));
     format!(
         "MySQL: this gives the job's account its earlier hosts. Views, triggers and routines that the job has created through\n\
          the gate must then be created again. Run it as an administrator:\n    \
          {stop}SET @hosts = NULL; SET @hosts = (SELECT QUOTE(host) {} ORDER BY host REGEXP '[%_/]' DESC LIMIT 1);\n    \
          SET @step = IFNULL(CONCAT({start}, @hosts, {middle}, @hosts), 'DO 0'); {RUN} DROP USER IF EXISTS {spare};\n    {}",
-        stand_ins(user, facts),
-        drop_accounts(&format!("{} AND NOT {is_still_there}", stand_ins(user, facts)))
+        stand_ins(user, info),
+        drop_accounts(&format!("{} AND NOT {is_still_there}", stand_ins(user, info)))
     )
 }
 
@@ -176,25 +182,28 @@ fn drop_accounts(found: &str) -> String {
 
 /// Fails with this message, which must have no comma. Plain SQL has no other way to that.
 fn stop_if(condition: &str, message: &str) -> String {
-    format!("SET sql_mode = IF({condition}, {}, @@sql_mode);", text(message))
+    format!(
+        "SET sql_mode = IF({condition}, {}, @@sql_mode);",
+        string_literal(message)
+    )
 }
 
 /// The end of a query for the accounts that a lock-down has left. Up to version 0.9, they had no [`SUBJECT`].
-fn stand_ins(user: &str, facts: &Facts) -> String {
-    let is_old = format!("authentication_string = '' AND {}", is_locked(facts));
-    accounts(user, facts, &format!("(x509_subject = '{SUBJECT}' OR {is_old})"))
+fn stand_ins(user: &str, info: &MysqlServerInfo) -> String {
+    let is_old = format!("authentication_string = '' AND {}", is_locked(info));
+    accounts(user, info, &format!("(x509_subject = '{SUBJECT}' OR {is_old})"))
 }
 
-fn accounts(user: &str, facts: &Facts, condition: &str) -> String {
-    let more = match facts.is_mariadb() {
+fn accounts(user: &str, info: &MysqlServerInfo, condition: &str) -> String {
+    let more = match info.is_mariadb() {
         true => " JOIN mysql.global_priv USING (user, host)",
         false => "",
     };
     format!("FROM mysql.user{more} WHERE user = '{user}' AND {condition}")
 }
 
-fn is_locked(facts: &Facts) -> &'static str {
-    match facts.is_mariadb() {
+fn is_locked(info: &MysqlServerInfo) -> &'static str {
+    match info.is_mariadb() {
         true => "JSON_CONTAINS(priv, 'true', '$.account_locked')",
         false => "account_locked = 'Y'",
     }
@@ -202,9 +211,9 @@ fn is_locked(facts: &Facts) -> &'static str {
 
 /// The lock's account gets the job's password from the server, so that none stands in the step.
 pub(super) async fn account_for_lock(
-    account: &Account<'_>,
+    account: &SqlAccount<'_>,
     (name, database): (&str, &str),
-    Facts { gate, hosts, .. }: &Facts,
+    MysqlServerInfo { gate, hosts, .. }: &MysqlServerInfo,
 ) -> String {
     let user = &account.user;
     let tls = if account.server.checks_certificate() {
@@ -213,14 +222,14 @@ pub(super) async fn account_for_lock(
         ""
     };
     // Without this setting of Oracle's server, a grant has wildcards.
-    let pattern = match account.ask("SELECT @@partial_revokes").await {
-        Ok(answer) if answer == ["1"] => database.to_owned(),
+    let pattern = match account.query("SELECT @@partial_revokes").await {
+        Ok(response) if response == ["1"] => database.to_owned(),
         _ => database.replace('_', r"\_").replace('%', r"\%"),
     };
     let own = format!("'{name}'@'{hosts}'");
-    let create = text(&format!("CREATE USER IF NOT EXISTS {own} IDENTIFIED WITH "));
+    let create = string_literal(&format!("CREATE USER IF NOT EXISTS {own} IDENTIFIED WITH "));
     // MariaDB's GRANT can make an account without a password, so it runs only if there is one.
-    let grant = text(&format!("GRANT {LOCK_RIGHTS} ON `{pattern}`.* TO {own}"));
+    let grant = string_literal(&format!("GRANT {LOCK_RIGHTS} ON `{pattern}`.* TO {own}"));
     format!(
         "SET @step = NULL; SET @step = (SELECT CONCAT({create}, plugin, ' AS ', QUOTE(authentication_string), '{tls}') FROM mysql.user \
          WHERE user = '{user}' AND host IN ('{gate}', '{hosts}') ORDER BY host = '{gate}' DESC LIMIT 1); {RUN}\n    \
@@ -240,7 +249,7 @@ fn without_account(line: &str) -> Option<&str> {
 }
 
 /// A text that is the same in each `sql_mode`, also with a backslash.
-fn text(statement: &str) -> String {
+fn string_literal(statement: &str) -> String {
     let quoted = format!("'{}'", statement.replace('\'', "''"));
     match statement.contains('\\') {
         true => format!("CONCAT({})", quoted.replace('\\', "', CHAR(92), '")),

@@ -3,35 +3,37 @@
 mod client;
 mod direct;
 mod draft;
-mod facts;
 mod lock_down;
+mod server_info;
 
 use std::io;
 
 use async_trait::async_trait;
 
-use super::sql::{self, Table};
-use super::{Answers, Data, Profile, Reception, Scratch, Store, Stranger};
+use super::sql::{self, ScratchTable};
+use super::{
+    AnonymousAccess, AnonymousClient, DataModel, ScratchObject, StoreDriver, StoreProfile, TrialResponses,
+};
 use crate::clients::ClientError;
 use crate::clients::mysql::{LOGIN_DENIED, at_local_port, log_in};
-use crate::endpoint::{Endpoint, Login};
-use crate::hold::OwnPort;
-use crate::report::{Proof, Report};
-use crate::setup::draft::existing::Listener;
-use crate::setup::draft::{Draft, TrialRead};
-use crate::setup::place::{Gate, Place};
-use crate::setup::probe::{Probe, Verdict};
-use crate::setup::stores::request::Request;
-use crate::setup::stores::step::Step;
+use crate::endpoint::{Endpoint, UrlLogin};
+use crate::hold::InternalPort;
+use crate::report::{GateReport, ProofStatus};
+use crate::setup::draft::existing::ExistingListener;
+use crate::setup::draft::{ConfigDraft, TrialRead};
+use crate::setup::probe::{BypassProbe, BypassVerdict};
+use crate::setup::stores::lock_down_options::LockDownOptions;
+use crate::setup::stores::step::LockDownStep;
+use crate::setup::target::{TargetGate, VerifyTarget};
 use crate::wire::report::{PROOF, QUESTION_ATTRIBUTE};
 
-pub(super) struct Mysql;
+pub(super) struct MysqlStore;
 
 #[async_trait(?Send)]
-impl Store for Mysql {
-    fn profile(&self) -> Profile {
-        Profile {
-            data: Data::Tables,
+impl StoreDriver for MysqlStore {
+    fn profile(&self) -> StoreProfile {
+        StoreProfile {
+            data: DataModel::Tables,
             tolerates_bare_connection: false,
         }
     }
@@ -40,52 +42,65 @@ impl Store for Mysql {
         client::with_account(url, warnings)
     }
 
-    async fn draft(&self, draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
+    async fn draft(&self, draft: &mut ConfigDraft, urls: &[&Endpoint]) -> io::Result<()> {
         draft::add(draft, urls).await
     }
 
-    async fn lock_down(&self, listener: &Listener, url: &Endpoint, request: &Request) -> io::Result<Step> {
-        lock_down::of_listener(listener, url, request).await
+    async fn lock_down(
+        &self,
+        listener: &ExistingListener,
+        url: &Endpoint,
+        options: &LockDownOptions,
+    ) -> io::Result<LockDownStep> {
+        lock_down::of_listener(listener, url, options).await
     }
 
-    async fn read_both_ways(&self, way: &TrialRead, port: &OwnPort) -> Result<Answers, ClientError> {
-        const QUESTION: &str = "SELECT CONCAT(CURRENT_USER(), ' in ', DATABASE())";
-        sql::read_both_ways(self, way, port, QUESTION).await
+    async fn read_direct_and_via_gate(
+        &self,
+        trial_read: &TrialRead,
+        port: &InternalPort,
+    ) -> Result<TrialResponses, ClientError> {
+        const IDENTITY_QUERY: &str = "SELECT CONCAT(CURRENT_USER(), ' in ', DATABASE())";
+        sql::read_direct_and_via_gate(self, trial_read, port, IDENTITY_QUERY).await
     }
 
-    async fn write_directly(&self, probe: &Probe<'_>) -> Result<Verdict, ClientError> {
+    async fn write_directly(&self, probe: &BypassProbe<'_>) -> Result<BypassVerdict, ClientError> {
         direct::attempt(probe).await
     }
 
-    fn scratch<'p>(&self, place: &'p Place) -> Box<dyn Scratch + 'p> {
-        Box::new(Table::new(&Mysql, place))
+    fn scratch<'p>(&self, target: &'p VerifyTarget) -> Box<dyn ScratchObject + 'p> {
+        Box::new(ScratchTable::new(&MysqlStore, target))
     }
 
-    async fn proof(&self, _: &Place, gate: &Gate) -> Result<Option<Proof>, ClientError> {
+    async fn proof(&self, _: &VerifyTarget, gate: &TargetGate) -> Result<Option<ProofStatus>, ClientError> {
         sql::proof(self, gate).await
     }
 
     /// A failed login could lock the job's account.
-    fn accounts_to_try(&self, job: &Login) -> Option<Vec<String>> {
+    fn accounts_to_try(&self, job: &UrlLogin) -> Option<Vec<String>> {
         let mut users: Vec<_> = job.user.iter().cloned().chain(["root".into()]).collect();
         users.retain(|user| job.password.is_none() || job.user.as_ref() != Some(user));
         Some(users)
     }
 
     /// With the question about proof, a gate lets the server check a login that has no token.
-    async fn receive(&self, stranger: Stranger<'_>, url: &Endpoint) -> Result<Reception, ClientError> {
-        let port = OwnPort::without_token(url)?;
+    async fn try_anonymous(
+        &self,
+        client: AnonymousClient<'_>,
+        url: &Endpoint,
+    ) -> Result<AnonymousAccess, ClientError> {
+        let port = InternalPort::without_token(url)?;
         let options = at_local_port(port.number)
-            .user(Some(stranger.user))
-            .db_name(Some(stranger.name))
+            .user(Some(client.user))
+            .db_name(Some(client.name))
             .connect_attribute(QUESTION_ATTRIBUTE, PROOF);
         match log_in(options.into(), None).await {
-            Ok(_) => Ok(Reception::Admitted),
-            Err(mysql_async::Error::Server(error)) if Report::read(&error.message).is_some() => {
-                Ok(Reception::Admitted)
+            Ok(_) => Ok(AnonymousAccess::Admitted),
+            Err(mysql_async::Error::Server(error)) if GateReport::read(&error.message).is_some() => {
+                Ok(AnonymousAccess::Admitted)
             }
             Err(mysql_async::Error::Server(error)) if REFUSALS.contains(&error.code) => {
-                Ok(Reception::Refused)
+                Ok(AnonymousAccess::Refused)
             }
             Err(error) => Err(port.cause_of(error.into())),
         }

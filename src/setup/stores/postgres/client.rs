@@ -3,37 +3,42 @@
 use async_trait::async_trait;
 use tokio_postgres::{Config, SimpleQueryMessage};
 
-use super::Postgres;
-use super::demand::Demand;
+use super::PostgresStore;
+use super::auth_request::ServerAuthRequest;
 use crate::clients::ClientError;
-use crate::clients::postgres::{Connection, log_in};
-use crate::endpoint::tls::Tls;
-use crate::endpoint::{Endpoint, Login, named_file, variable};
-use crate::hold::OwnPort;
-use crate::locks::password::{at_home, in_pgpass, own_user, private};
+use crate::clients::postgres::{PostgresClientConnection, log_in};
+use crate::endpoint::tls::DatabaseTls;
+use crate::endpoint::{Endpoint, UrlLogin, named_file, variable};
+use crate::hold::InternalPort;
+use crate::locks::password::{at_home, in_pgpass, own_user, read_private};
 use crate::net::as_libpq::check_pair;
-use crate::setup::guard::Product;
-use crate::setup::stores::sql::{Database, Failure, Way, login_of};
+use crate::setup::guard::SqlProduct;
+use crate::setup::stores::sql::{SessionRoute, SqlDriver, SqlSessionError, login_of};
 use crate::wire::report::QUESTION_OPTION;
 
 #[async_trait(?Send)]
-impl Database for Postgres {
-    async fn run(&self, way: Way<'_>, url: &Endpoint, statements: &[&str]) -> Result<Vec<String>, Failure> {
-        let Way::Through { port, question } = way else {
-            let port = &OwnPort::without_token(url)
-                .map_err(|error| Failure::Login(ClientError::Unreachable(error)))?;
+impl SqlDriver for PostgresStore {
+    async fn run(
+        &self,
+        route: SessionRoute<'_>,
+        url: &Endpoint,
+        statements: &[&str],
+    ) -> Result<Vec<String>, SqlSessionError> {
+        let SessionRoute::Through { port, query } = route else {
+            let port = &InternalPort::without_token(url)
+                .map_err(|error| SqlSessionError::Login(ClientError::Unreachable(error)))?;
             return self
-                .run(Way::Through { port, question: None }, url, statements)
+                .run(SessionRoute::Through { port, query: None }, url, statements)
                 .await;
         };
-        let mut connection = open(port, url, question).await.map_err(Failure::Login)?;
-        let messages = answers_to(&connection, statements).await;
+        let mut connection = open(port, url, query).await.map_err(SqlSessionError::Login)?;
+        let messages = run_statements(&connection, statements).await;
         connection.ends_gracefully = true;
         let first = |message| match message {
             SimpleQueryMessage::Row(row) => row.try_get(0).ok()?.map(str::to_owned),
             _ => None,
         };
-        let messages = messages.map_err(|error| Failure::Statement(error.into()))?;
+        let messages = messages.map_err(|error| SqlSessionError::Statement(error.into()))?;
         Ok(messages.into_iter().filter_map(first).collect())
     }
 
@@ -48,8 +53,8 @@ impl Database for Postgres {
         "fencegate.tokens"
     }
 
-    fn product(&self) -> Product {
-        Product::Postgres
+    fn product(&self) -> SqlProduct {
+        SqlProduct::Postgres
     }
 
     /// Logical replication would stop at a row of a table that the subscriber lacks.
@@ -66,8 +71,8 @@ impl Database for Postgres {
     }
 }
 
-async fn answers_to(
-    connection: &Connection,
+async fn run_statements(
+    connection: &PostgresClientConnection,
     statements: &[&str],
 ) -> Result<Vec<SimpleQueryMessage>, tokio_postgres::Error> {
     let mut messages = Vec::new();
@@ -77,10 +82,14 @@ async fn answers_to(
     Ok(messages)
 }
 
-async fn open(port: &OwnPort, url: &Endpoint, question: Option<&str>) -> Result<Connection, ClientError> {
+async fn open(
+    port: &InternalPort,
+    url: &Endpoint,
+    query: Option<&str>,
+) -> Result<PostgresClientConnection, ClientError> {
     let mut login = login_of(url)?;
-    if let Some(question) = question {
-        login.options += &format!(" -c {QUESTION_OPTION}={question}");
+    if let Some(query) = query {
+        login.options += &format!(" -c {QUESTION_OPTION}={query}");
     }
     let error = match log_in(&config(&login), port.connect().await?).await {
         Ok(connection) => return Ok(connection),
@@ -89,8 +98,8 @@ async fn open(port: &OwnPort, url: &Endpoint, question: Option<&str>) -> Result<
     // The library's error for a missing password has no type of its own.
     if login.password.is_none() && matches!(error, ClientError::InDoubt(_)) {
         let user = login.user.unwrap_or_default();
-        if let Ok(Demand::Md5 | Demand::Scram | Demand::Other) =
-            Demand::through(port, &user, &login.place).await
+        if let Ok(ServerAuthRequest::Md5 | ServerAuthRequest::Scram | ServerAuthRequest::Other) =
+            ServerAuthRequest::through(port, &user, &login.path).await
         {
             return Err(ClientError::Login {
                 store: "PostgreSQL",
@@ -102,11 +111,11 @@ async fn open(port: &OwnPort, url: &Endpoint, question: Option<&str>) -> Result<
     Err(error)
 }
 
-pub(super) fn config(login: &Login) -> Config {
+pub(super) fn config(login: &UrlLogin) -> Config {
     let mut config = Config::new();
     config
         .user(login.user.as_deref().unwrap_or_default())
-        .dbname(&login.place);
+        .dbname(&login.path);
     // A pooler may refuse this parameter.
     if !login.options.is_empty() {
         config.options(&login.options);
@@ -118,7 +127,7 @@ pub(super) fn config(login: &Login) -> Config {
 }
 
 /// TLS with the client certificate that libpq would show.
-pub(super) fn tls(url: &Endpoint) -> Tls {
+pub(super) fn tls(url: &Endpoint) -> DatabaseTls {
     let mut tls = url.forced_tls();
     // A URL of JDBC has not read this variable.
     let inherited = variable("PGSSLROOTCERT").filter(|file| file != "system");
@@ -136,9 +145,9 @@ pub(super) fn with_account(url: &Endpoint, warnings: &mut Vec<String>) -> Endpoi
     let password = login.password.or_else(|| {
         let named = url.option("passfile").or_else(|| variable("PGPASSFILE"));
         let path = named.map_or_else(|| at_home(".pgpass", &variable), named_file);
-        let text = private(&path, warnings)?;
-        let (address, port) = url.places[0].host_and_port();
-        let for_host = |host| in_pgpass(&text, [host, &port.to_string(), &login.place, &user]);
+        let text = read_private(&path, warnings)?;
+        let (address, port) = url.hosts[0].host_and_port();
+        let for_host = |host| in_pgpass(&text, [host, &port.to_string(), &login.path, &user]);
         for_host(url.server_name()).or_else(|| for_host(&address))
     });
     url.with_login(&user, password.as_deref())

@@ -8,16 +8,16 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config, Error};
 
 use super::client::{config, tls};
-use crate::clients::postgres::{log_in, offers_tls, secure, text_of, tls_config};
-use crate::clients::{ClientError, connect, in_time};
+use crate::clients::postgres::{log_in, offers_tls, start_tls, text_of, tls_config};
+use crate::clients::{ClientError, connect, with_step_timeout};
 use crate::endpoint::UrlError;
-use crate::net::Stream;
-use crate::report::Refusal;
-use crate::setup::probe::{Probe, Verdict};
+use crate::net::NetStream;
+use crate::report::GateRefusal;
+use crate::setup::probe::{BypassProbe, BypassVerdict};
 use crate::setup::stores::sql::login_of;
 
 /// Tries with TLS and without, because `pg_hba.conf` can have different lines for the two.
-pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, ClientError> {
+pub(super) async fn attempt(probe: &BypassProbe<'_>) -> Result<BypassVerdict, ClientError> {
     let mut config = config(&login_of(probe.server)?);
     config.application_name("fencegate bypass");
     config.channel_binding(ChannelBinding::Disable);
@@ -26,15 +26,17 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, ClientError> {
     let securing = async {
         let mut stream = connect(probe.server).await?;
         match offers_tls(&mut stream).await? {
-            Some(true) => secure(stream, &tls, probe.server.server_name()).await.map(Some),
+            Some(true) => start_tls(stream, &tls, probe.server.server_name())
+                .await
+                .map(Some),
             Some(false) => Ok(None),
             None => Err(io::Error::other("the server doesn't say whether it has TLS")),
         }
     };
-    let with_tls = match in_time(securing).await {
+    let with_tls = match with_step_timeout(securing).await {
         Ok(Some(stream)) => Some(session(probe, &config, stream).await),
         Ok(None) => None,
-        Err(error) => Some(Verdict::Unknown(format!(
+        Err(error) => Some(BypassVerdict::Unknown(format!(
             "TLS fails: {error}. Name the server's authority with ?sslrootcert=FILE"
         ))),
     };
@@ -42,20 +44,22 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, ClientError> {
         Ok(stream) => session(probe, &config, stream).await,
         Err(error) => error.into(),
     };
-    Ok(with_tls.into_iter().fold(without_tls, Verdict::max))
+    Ok(with_tls.into_iter().fold(without_tls, BypassVerdict::max))
 }
 
-async fn session(probe: &Probe<'_>, config: &Config, stream: Stream) -> Verdict {
+async fn session(probe: &BypassProbe<'_>, config: &Config, stream: NetStream) -> BypassVerdict {
     let writing = async {
         // The connection ends with this block, and the server rolls back what is open.
         let connection = log_in(config, stream).await?;
         write(&connection.client, &probe.name).await
     };
     let judging = async { io::Result::Ok(writing.await.unwrap_or_else(|error| judge(&error))) };
-    in_time(judging).await.unwrap_or_else(Verdict::from)
+    with_step_timeout(judging)
+        .await
+        .unwrap_or_else(BypassVerdict::from)
 }
 
-async fn write(client: &Client, table: &str) -> Result<Verdict, Error> {
+async fn write(client: &Client, table: &str) -> Result<BypassVerdict, Error> {
     // A gate refuses this token, even if it lets sessions without a token pass. The server takes any text.
     client.batch_execute("SET fencegate.token = 'none'").await?;
     match client
@@ -63,7 +67,7 @@ async fn write(client: &Client, table: &str) -> Result<Verdict, Error> {
         .await
     {
         Ok(()) => {
-            return Ok(Verdict::Open(
+            return Ok(BypassVerdict::Open(
                 "PostgreSQL created a table. It was rolled back".into(),
             ));
         }
@@ -77,42 +81,42 @@ async fn write(client: &Client, table: &str) -> Result<Verdict, Error> {
         Ok::<_, Error>(row.map(|row| row.get::<_, String>(0)))
     };
     if let Some(table) = first(WRITABLE).await? {
-        return Ok(Verdict::Open(format!(
+        return Ok(BypassVerdict::Open(format!(
             "the user can log in and may change {table}. Nothing was written"
         )));
     }
     if let Some(schema) = first(SCHEMA).await? {
-        return Ok(Verdict::Open(format!(
+        return Ok(BypassVerdict::Open(format!(
             "the user can log in and may create or drop tables in the schema {schema}. Nothing was written"
         )));
     }
     if let Some(role) = first(GRANTOR).await? {
-        return Ok(Verdict::Unknown(format!(
+        return Ok(BypassVerdict::Unknown(format!(
             "the role {role} has CREATEROLE, so the user may be able to give itself more rights"
         )));
     }
     Ok(match first(DEFINER).await? {
-        Some(function) => Verdict::Unknown(format!(
+        Some(function) => BypassVerdict::Unknown(format!(
             "the user may call {function}, which runs with the rights of its owner"
         )),
-        None => Verdict::Closed("the user can log in, but may change no table of this database".into()),
+        None => BypassVerdict::Closed("the user can log in, but may change no table of this database".into()),
     })
 }
 
 /// A wrong password is no proof: the job has the right one, because it needs it at the gate too.
-fn judge(error: &Error) -> Verdict {
+fn judge(error: &Error) -> BypassVerdict {
     let Some(error) = error.as_db_error() else {
-        return Verdict::Unknown(text_of(error));
+        return BypassVerdict::Unknown(text_of(error));
     };
     let text = error.message();
-    if Refusal::in_sql_error(text).is_some() {
-        Verdict::Gate
+    if GateRefusal::in_sql_error(text).is_some() {
+        BypassVerdict::Gate
     } else if *error.code() == SqlState::INVALID_AUTHORIZATION_SPECIFICATION && text.contains("pg_hba.conf")
         || REFUSALS_OF_PROXIES.iter().any(|refusal| text.contains(refusal))
     {
-        Verdict::Closed(text.into())
+        BypassVerdict::Closed(text.into())
     } else {
-        Verdict::Unknown(format!("PostgreSQL says: {text}"))
+        BypassVerdict::Unknown(format!("PostgreSQL says: {text}"))
     }
 }
 

@@ -4,43 +4,47 @@ use std::io;
 
 use ipnet::IpNet;
 
-use super::Postgres;
-use super::demand::Demand;
-use super::facts::Facts;
+use super::PostgresStore;
+use super::auth_request::ServerAuthRequest;
 use super::logins::{MAINTENANCE, REPLICATION, maintenance};
+use super::server_info::PostgresServerInfo;
 use crate::base::lock_down::LockDown;
 use crate::endpoint::Endpoint;
-use crate::setup::draft::existing::Listener;
+use crate::setup::draft::existing::ExistingListener;
 use crate::setup::stores::drafting::grouped;
 use crate::setup::stores::firewall::Firewall;
-use crate::setup::stores::request::{Direction, Request};
-use crate::setup::stores::sql::{Account, urls_of};
-use crate::setup::stores::step::Step;
+use crate::setup::stores::lock_down_options::{LockDownDirection, LockDownOptions};
+use crate::setup::stores::sql::{SqlAccount, urls_of};
+use crate::setup::stores::step::LockDownStep;
 
-pub(super) async fn of_listener(listener: &Listener, url: &Endpoint, request: &Request) -> io::Result<Step> {
+pub(super) async fn of_listener(
+    listener: &ExistingListener,
+    url: &Endpoint,
+    options: &LockDownOptions,
+) -> io::Result<LockDownStep> {
     if listener.lock_down == Some(LockDown::Network) {
-        return Firewall::of(url).step(url, request).await;
+        return Firewall::of(url).step(url, options).await;
     }
-    let fallback = (request.direction == Direction::Open).then_some(MAINTENANCE[0]);
+    let fallback = (options.direction == LockDownDirection::Open).then_some(MAINTENANCE[0]);
     let urls = urls_of(
         listener,
         url,
         &[MAINTENANCE[0], MAINTENANCE[1], REPLICATION],
         fallback,
     )?;
-    let accounts = Account::all_of(&Postgres, &Vec::from_iter(&urls), &MAINTENANCE).await?;
-    let facts = Facts::of(&accounts[0]).await?;
-    if listener.lock_down.is_none() && facts.as_ref().is_some_and(|facts| facts.is_hosted) {
-        return Firewall::of(url).step(url, request).await;
+    let accounts = SqlAccount::all_of(&PostgresStore, &Vec::from_iter(&urls), &MAINTENANCE).await?;
+    let info = PostgresServerInfo::of(&accounts[0]).await?;
+    if listener.lock_down.is_none() && info.as_ref().is_some_and(|info| info.is_hosted) {
+        return Firewall::of(url).step(url, options).await;
     }
-    let seen = facts.and_then(|facts| facts.seen_as).map(IpNet::from);
-    let gates = request.gates_at(url, seen).await?;
+    let seen = info.and_then(|info| info.seen_as).map(IpNet::from);
+    let gates = options.gates_at(url, seen).await?;
     let requires_password = listener.upstream["require_password"] == true;
     let mut steps = Vec::new();
     for account in &accounts {
-        steps.push(match request.direction {
-            Direction::Close => close(account, &gates, requires_password).await? + REMOVE_EARLIER,
-            Direction::Open => open(account),
+        steps.push(match options.direction {
+            LockDownDirection::Close => close(account, &gates, requires_password).await? + REMOVE_EARLIER,
+            LockDownDirection::Open => open(account),
         });
     }
     Ok(steps.join("\n").into())
@@ -48,7 +52,7 @@ pub(super) async fn of_listener(listener: &Listener, url: &Endpoint, request: &R
 
 /// The gates' lines demand what the server demands from this host now.
 pub(super) async fn close(
-    account: &Account<'_>,
+    account: &SqlAccount<'_>,
     gates: &[IpNet],
     requires_password: bool,
 ) -> io::Result<String> {
@@ -89,7 +93,7 @@ pub(super) async fn close(
          Then, in psql as a superuser:\n    {STOP}\n    \
          {} SELECT pg_reload_conf(); SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
          WHERE datname=ANY({closed}) AND usename='{user}' AND NOT client_addr<<=ANY('{{{}}}');",
-        demand(
+        assertion(
             &is_right,
             "pg_hba.conf lacks the lines, or has an error; see pg_hba_file_rules"
         ),
@@ -99,24 +103,27 @@ pub(super) async fn close(
 
 /// The databases that the gate gets a line for. It gets none for maintenance where it has none now.
 async fn methods<'a>(
-    account: &'a Account<'_>,
+    account: &'a SqlAccount<'_>,
     requires_password: bool,
 ) -> io::Result<Vec<(&'a str, Option<&'static str>)>> {
     let mut methods = Vec::new();
     for database in &account.databases {
-        methods.push((&**database, Demand::at_each(account, database).await?.method()));
+        methods.push((
+            &**database,
+            ServerAuthRequest::at_each(account, database).await?.method(),
+        ));
     }
     for database in maintenance(account) {
-        match Demand::at_each(account, database).await? {
-            Demand::Refusal => {}
-            Demand::Nothing { .. } if requires_password => {}
-            demand => methods.push((database, demand.method())),
+        match ServerAuthRequest::at_each(account, database).await? {
+            ServerAuthRequest::Refusal => {}
+            ServerAuthRequest::Nothing { .. } if requires_password => {}
+            auth_request => methods.push((database, auth_request.method())),
         }
     }
     Ok(methods)
 }
 
-fn open(account: &Account<'_>) -> String {
+fn open(account: &SqlAccount<'_>) -> String {
     format!(
         "PostgreSQL: remove the lock-down's lines for \"{}\" from pg_hba.conf, on each server. Then, in psql as a superuser:\n    \
          SELECT pg_reload_conf();",
@@ -131,7 +138,7 @@ pub(super) fn database_for_lock(database: &str, user: &str) -> String {
         "has_database_privilege('{user}', '{database}', 'CONNECT') AND NOT has_database_privilege('public', '{database}', 'CONNECT') \
          AND has_schema_privilege('{user}', 'public', 'CREATE')"
     );
-    let check = demand(&is_right, "run this as the owner of the database");
+    let check = assertion(&is_right, "run this as the owner of the database");
     format!(
         r#"{STOP}
     SELECT 'CREATE DATABASE "{database}"' WHERE NOT EXISTS (SELECT FROM pg_database WHERE datname = '{database}') \gexec
@@ -141,8 +148,8 @@ pub(super) fn database_for_lock(database: &str, user: &str) -> String {
 }
 
 /// A statement that fails unless the condition is true.
-fn demand(condition: &str, cure: &str) -> String {
-    format!("DO $step$ BEGIN IF ({condition}) IS NOT TRUE THEN RAISE '{cure}'; END IF; END $step$;")
+fn assertion(condition: &str, hint: &str) -> String {
+    format!("DO $step$ BEGIN IF ({condition}) IS NOT TRUE THEN RAISE '{hint}'; END IF; END $step$;")
 }
 
 /// At a terminal, psql then drops only the rest of the line. So a statement stands on the line of the one that it relies on.

@@ -2,38 +2,38 @@
 
 use std::io;
 
-use super::demand::Demand;
-use crate::setup::draft::Draft;
-use crate::setup::stores::drafting::takes_any_password;
-use crate::setup::stores::sql::Account;
+use super::auth_request::ServerAuthRequest;
+use crate::setup::draft::ConfigDraft;
+use crate::setup::stores::drafting::any_password_error;
+use crate::setup::stores::sql::SqlAccount;
 
 /// An error if the server trusts this host, or refuses it.
-pub(super) async fn checked_demand(
-    draft: &Draft,
-    account: &Account<'_>,
+pub(super) async fn checked_auth_request(
+    draft: &ConfigDraft,
+    account: &SqlAccount<'_>,
     database: &str,
-) -> io::Result<Demand> {
-    const CURE: &str = "let pg_hba.conf ask this host for the job's password, with scram-sha-256";
-    match Demand::at_each(account, database).await? {
-        Demand::Nothing { .. } if account.password.is_some() => Err(takes_any_password(CURE)),
-        Demand::Nothing { .. } if draft.lends_address() => Err(io::Error::other(format!(
-            "the server lets {} in from this host without a password, so the gate would let in each program on the hosts of --jobs; {CURE}",
+) -> io::Result<ServerAuthRequest> {
+    const HINT: &str = "let pg_hba.conf ask this host for the job's password, with scram-sha-256";
+    match ServerAuthRequest::at_each(account, database).await? {
+        ServerAuthRequest::Nothing { .. } if account.password.is_some() => Err(any_password_error(HINT)),
+        ServerAuthRequest::Nothing { .. } if draft.serves_other_hosts() => Err(io::Error::other(format!(
+            "the server lets {} in from this host without a password, so the gate would let in each program on the hosts of --jobs; {HINT}",
             account.user
         ))),
-        Demand::Refusal => Err(io::Error::other(format!(
-            "the server closes {database} to this host; {CURE}"
+        ServerAuthRequest::Refusal => Err(io::Error::other(format!(
+            "the server closes {database} to this host; {HINT}"
         ))),
-        demand => Ok(demand),
+        auth_request => Ok(auth_request),
     }
 }
 
 /// The gate checks this for each login, because `pg_hba.conf` may trust its host for other databases, or later.
-pub(super) fn requires_password(draft: &Draft, account: &Account<'_>) -> bool {
-    account.password.is_some() || draft.lends_address()
+pub(super) fn requires_password(draft: &ConfigDraft, account: &SqlAccount<'_>) -> bool {
+    account.password.is_some() || draft.serves_other_hosts()
 }
 
 /// Those of [`MAINTENANCE`] that the account's URLs don't name.
-pub(super) fn maintenance(account: &Account<'_>) -> impl Iterator<Item = &'static str> {
+pub(super) fn maintenance(account: &SqlAccount<'_>) -> impl Iterator<Item = &'static str> {
     MAINTENANCE
         .into_iter()
         .filter(|database| !account.databases.iter().any(|own| own == database))

@@ -1,26 +1,26 @@
 //! A connection to Redis with the login of a URL.
 
-use crate::clients::redis::{Connection, PASSWORD};
-use crate::clients::{ClientError, Rejection, variable};
+use crate::clients::redis::{PASSWORD, RedisClientConnection};
+use crate::clients::{ClientError, StoreErrorKind, variable};
 use crate::endpoint::Endpoint;
-use crate::net::Stream;
-use crate::report::Refusal;
-use crate::wire::resp::Value;
+use crate::net::NetStream;
+use crate::report::GateRefusal;
+use crate::wire::resp::RespValue;
 
-pub(super) struct Client {
+pub(super) struct RedisSetupClient {
     user: String,
-    connection: Connection,
+    connection: RedisClientConnection,
     /// The password that the server has taken.
     pub password: Option<String>,
 }
 
-impl Client {
+impl RedisSetupClient {
     /// A server that needs no login is used without one, as Sentinels often are.
-    pub async fn open(stream: Stream, url: &Endpoint) -> Client {
+    pub async fn open(stream: NetStream, url: &Endpoint) -> RedisSetupClient {
         let login = url.login();
-        let mut redis = Client {
+        let mut redis = RedisSetupClient {
             user: login.user.clone().unwrap_or("default".into()),
-            connection: Connection::new(stream, 1 << 20),
+            connection: RedisClientConnection::new(stream, 1 << 20),
             password: None,
         };
         if let Some(password) = login.password.or_else(|| variable(PASSWORD)) {
@@ -30,28 +30,28 @@ impl Client {
                 .chain([&*password])
                 .collect();
             // The error is not shown, because it may repeat the password.
-            redis.password = redis.ask(&words).await.is_ok().then_some(password);
+            redis.password = redis.command(&words).await.is_ok().then_some(password);
         } else if let Some(user) = &login.user {
             // A user with `nopass` takes any password.
-            let _refused_later = redis.ask(&["AUTH", user, ""]).await;
+            let _refused_later = redis.command(&["AUTH", user, ""]).await;
         }
         redis
     }
 
     /// An error of the server is an error.
-    pub async fn ask(&mut self, words: &[&str]) -> Result<Value, ClientError> {
+    pub async fn command(&mut self, words: &[&str]) -> Result<RespValue, ClientError> {
         self.connection.send(&[words]).await?;
         self.reply().await
     }
 
-    pub async fn reply(&mut self) -> Result<Value, ClientError> {
-        let reply = self.connection.reply().await?;
+    pub async fn reply(&mut self) -> Result<RespValue, ClientError> {
+        let reply = self.connection.read_reply().await?;
         let Some((code, text)) = reply.error() else {
             return Ok(reply);
         };
         let port = text.rsplit(':').next().and_then(|port| port.parse().ok());
         let kind = match (code, port) {
-            ("FENCED", _) => return Err(ClientError::Refused(Refusal::read(text))),
+            ("FENCED", _) => return Err(ClientError::Refused(GateRefusal::read(text))),
             ("NOAUTH", _) => {
                 return Err(ClientError::Login {
                     store: "Redis",
@@ -59,9 +59,9 @@ impl Client {
                     places: PASSWORD,
                 });
             }
-            ("MOVED", Some(port)) => Rejection::Moved(port),
-            ("NOPERM", _) => Rejection::Forbidden,
-            _ => Rejection::Other,
+            ("MOVED", Some(port)) => StoreErrorKind::Moved(port),
+            ("NOPERM", _) => StoreErrorKind::Forbidden,
+            _ => StoreErrorKind::Other,
         };
         let message = format!("{code} {text}");
         Err(ClientError::Rejected { kind, message })

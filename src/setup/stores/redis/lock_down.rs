@@ -7,39 +7,44 @@ use std::io;
 
 use serde_json::Value;
 
-use super::layout::Layout;
+use super::topology::RedisTopology;
 use crate::base::lock_down::LockDown;
 use crate::clients::redis::PASSWORD;
 use crate::clients::variable;
 use crate::endpoint::Endpoint;
-use crate::setup::draft::existing::Listener;
-use crate::setup::stores::drafting::secret_in;
+use crate::setup::draft::existing::ExistingListener;
+use crate::setup::stores::drafting::read_secret_file;
 use crate::setup::stores::firewall::Firewall;
-use crate::setup::stores::request::{Direction, Request};
-use crate::setup::stores::step::{Step, script};
+use crate::setup::stores::lock_down_options::{LockDownDirection, LockDownOptions};
+use crate::setup::stores::step::{LockDownStep, script};
 
 /// A user whose login the gate both checks and makes.
-struct Account<'l> {
+struct RedisAccount<'l> {
     user: &'l str,
     /// The files with its two passwords. They are the same until the lock-down.
     of_job: &'l str,
     of_gate: &'l str,
 }
 
-pub(super) async fn of_listener(listener: &Listener, url: &Endpoint, request: &Request) -> io::Result<Step> {
-    let found = find_layout(listener, url).await;
-    let is_hosted = found.as_ref().is_ok_and(|layout| layout.is_hosted);
+pub(super) async fn of_listener(
+    listener: &ExistingListener,
+    url: &Endpoint,
+    options: &LockDownOptions,
+) -> io::Result<LockDownStep> {
+    let found = find_topology(listener, url).await;
+    let is_hosted = found.as_ref().is_ok_and(|topology| topology.is_hosted);
     let is_by_network = listener
         .lock_down
         .map_or(is_hosted, |kind| kind == LockDown::Network);
-    let Some(account) = Account::of(listener).filter(|_| !is_by_network) else {
-        return firewall(&found?).step(url, request).await;
+    let Some(account) = RedisAccount::of(listener).filter(|_| !is_by_network) else {
+        return firewall(&found?).step(url, options).await;
     };
     // Each node of a cluster has a listener.
-    let has_account = |one: &&Listener| Account::of(one).is_some_and(|own| own.of_gate == account.of_gate);
-    let nodes = Vec::from_iter(request.existing.listeners().iter().filter(has_account));
+    let has_account =
+        |one: &&ExistingListener| RedisAccount::of(one).is_some_and(|own| own.of_gate == account.of_gate);
+    let nodes = Vec::from_iter(options.existing.listeners().iter().filter(has_account));
     let mut servers = match found {
-        Ok(layout) => firewall(&layout),
+        Ok(topology) => firewall(&topology),
         Err(error) if url.master_name.is_some() => return Err(error),
         // The password at the store may be in none of the files. The script logs in as the administrator.
         Err(_) => Firewall {
@@ -52,23 +57,23 @@ pub(super) async fn of_listener(listener: &Listener, url: &Endpoint, request: &R
     };
     servers.servers.sort();
     servers.sentinels.sort();
-    Ok(Step {
-        text: by_password(account.user, request.direction, &request.run_line(&nodes[0].name)),
-        script: Some(account.script(listener, url, &servers, request)),
+    Ok(LockDownStep {
+        text: by_password(account.user, options.direction, &options.run_line(&nodes[0].name)),
+        script: Some(account.script(listener, url, &servers, options)),
     })
 }
 
-pub(super) fn firewall(layout: &Layout) -> Firewall {
+pub(super) fn firewall(topology: &RedisTopology) -> Firewall {
     Firewall {
-        servers: layout.servers.clone(),
-        sentinels: layout.sentinels().to_vec(),
+        servers: topology.servers.clone(),
+        sentinels: topology.sentinels().to_vec(),
     }
 }
 
-pub(super) fn by_password(user: &str, direction: Direction, run_line: &str) -> String {
+pub(super) fn by_password(user: &str, direction: LockDownDirection, run_line: &str) -> String {
     let what = match direction {
-        Direction::Close => "a password that only the gate knows",
-        Direction::Open => "the job's password again",
+        LockDownDirection::Close => "a password that only the gate knows",
+        LockDownDirection::Open => "the job's password again",
     };
     let login = match user {
         "default" => "",
@@ -78,10 +83,10 @@ pub(super) fn by_password(user: &str, direction: Direction, run_line: &str) -> S
 }
 
 /// Tries each login that the listener has. After a change at the store, the first one may be refused.
-async fn find_layout(listener: &Listener, url: &Endpoint) -> io::Result<Layout> {
+async fn find_topology(listener: &ExistingListener, url: &Endpoint) -> io::Result<RedisTopology> {
     let upstream = &listener.upstream;
     let login = |keys: &Value, user: &str, file: &str| {
-        let password = secret_in(keys[file].as_str()?).ok()?;
+        let password = read_secret_file(keys[file].as_str()?).ok()?;
         Some(url.with_login(keys[user].as_str().unwrap_or_default(), Some(&password)))
     };
     let of_sentinels = login(upstream, "sentinel_username", "sentinel_password_file");
@@ -90,24 +95,24 @@ async fn find_layout(listener: &Listener, url: &Endpoint) -> io::Result<Layout> 
         .chain(listener.writers());
     let others = others.filter_map(|keys| login(keys, "username", "password_file"));
     for url in of_sentinels.into_iter().chain(others) {
-        if let Ok(layout) = Layout::find(&url, url.master_name.clone()).await {
-            return Ok(layout);
+        if let Ok(topology) = RedisTopology::find(&url, url.master_name.clone()).await {
+            return Ok(topology);
         }
     }
     let as_admin = url.with_login(
         &variable("ADMIN").unwrap_or_default(),
         variable(PASSWORD).as_deref(),
     );
-    Layout::find(&as_admin, url.master_name.clone()).await
+    RedisTopology::find(&as_admin, url.master_name.clone()).await
 }
 
-impl Account<'_> {
-    fn of(listener: &Listener) -> Option<Account<'_>> {
+impl RedisAccount<'_> {
+    fn of(listener: &ExistingListener) -> Option<RedisAccount<'_>> {
         let own = &listener.upstream["credentials"];
         let client = listener
             .writers()
             .find(|client| user_in(client) == user_in(own))?;
-        Some(Account {
+        Some(RedisAccount {
             user: user_in(own),
             of_job: client["password_file"].as_str()?,
             of_gate: own["password_file"].as_str()?,
@@ -115,12 +120,18 @@ impl Account<'_> {
         .filter(|account| account.of_job != account.of_gate)
     }
 
-    fn script(&self, listener: &Listener, url: &Endpoint, all: &Firewall, request: &Request) -> String {
+    fn script(
+        &self,
+        listener: &ExistingListener,
+        url: &Endpoint,
+        all: &Firewall,
+        options: &LockDownOptions,
+    ) -> String {
         let upstream = &listener.upstream;
         let authority = url.authority().unwrap_or_default();
         // Up to version 0.8, the gate's password had no prefix, so it can't be told from an earlier one of the job. But other
         // gates would not learn of a new one.
-        let form_to_keep = match request.existing.may_have_several_gates() {
+        let form_to_keep = match options.existing.may_have_several_gates() {
             true => "(fencegate-)?[0-9a-f]{40}",
             false => "fencegate-[0-9a-f]{40}",
         };
@@ -150,9 +161,9 @@ impl Account<'_> {
                 upstream["sentinel_password_file"].as_str().unwrap_or_default(),
             ),
         ];
-        let step = match request.direction {
-            Direction::Close => "close",
-            Direction::Open => "open",
+        let step = match options.direction {
+            LockDownDirection::Close => "close",
+            LockDownDirection::Open => "open",
         };
         script(ABOUT, &variables, &[step.into()], include_str!("password.sh"))
     }

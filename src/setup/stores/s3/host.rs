@@ -3,48 +3,48 @@
 use std::io;
 use std::net::IpAddr;
 
-use super::super::location::Location;
+use super::super::location::HttpLocation;
 use crate::clients::http::{s3_bucket, s3_code};
 use crate::locks::random_id;
-use crate::setup::draft::shell;
+use crate::setup::draft::shell_quote;
 
 /// The error names the URL to use.
-pub(super) async fn refuse_bucket_in_host(place: &Location<'_>) -> io::Result<()> {
-    let url = place.url;
+pub(super) async fn refuse_bucket_in_host(location: &HttpLocation<'_>) -> io::Result<()> {
+    let url = location.url;
     let name = url.server_name().to_ascii_lowercase();
     if !name.contains('.') || name.parse::<IpAddr>().is_ok() {
         return Ok(());
     }
-    let Some((bucket, domain)) = bucket_in(&name, place).await? else {
+    let Some((bucket, domain)) = bucket_in(&name, location).await? else {
         return Ok(());
     };
-    let path = format!("{bucket}/{}", place.path);
+    let path = format!("{bucket}/{}", location.path);
     let own = url.for_job("", path.trim_end_matches('/'));
     let at = own.to_ascii_lowercase().find(&name).unwrap_or_default();
     Err(io::Error::other(format!(
         "the bucket {bucket} is in the host name; give init {} in place of this URL",
-        shell(&format!("{}{domain}{}", &own[..at], &own[at + name.len()..]))
+        shell_quote(&format!("{}{domain}{}", &own[..at], &own[at + name.len()..]))
     )))
 }
 
 /// Reads a file of a bucket that doesn't exist. The error shows which bucket the store has looked for.
-async fn bucket_in<'n>(name: &'n str, place: &Location<'_>) -> io::Result<Option<(&'n str, &'n str)>> {
+async fn bucket_in<'n>(name: &'n str, location: &HttpLocation<'_>) -> io::Result<Option<(&'n str, &'n str)>> {
     let missing = format!("fencegate-init-{}", random_id()).to_ascii_lowercase();
-    let answer = place.get(&place.login, &format!("/{missing}/file")).await?;
-    Ok(match (s3_bucket(&answer), s3_code(&answer)) {
+    let response = location.get(&location.login, &format!("/{missing}/file")).await?;
+    Ok(match (s3_bucket(&response), s3_code(&response)) {
         (Some(bucket), _) if bucket == missing => None,
         (Some(bucket), _) if let Some(domain) = name.strip_prefix(&format!("{bucket}.")) => {
             Some((&name[..bucket.len()], domain))
         }
         (_, Some("NoSuchBucket")) => None,
-        (_, Some("NoSuchKey")) if lists_files(place).await? => as_at_amazon(name).or(name.split_once('.')),
+        (_, Some("NoSuchKey")) if lists_files(location).await? => as_at_amazon(name).or(name.split_once('.')),
         _ => as_at_amazon(name),
     })
 }
 
 /// Whether the host's root is a bucket, as far as the job may see that.
-async fn lists_files(place: &Location<'_>) -> io::Result<bool> {
-    let root = place.get(&place.login, "/?max-keys=1").await?;
+async fn lists_files(location: &HttpLocation<'_>) -> io::Result<bool> {
+    let root = location.get(&location.login, "/?max-keys=1").await?;
     Ok(memchr::memmem::find(root.body(), b"<ListBucketResult").is_some() || root.status() == 403)
 }
 

@@ -4,10 +4,10 @@ use std::io;
 
 use serde_json::Value;
 
-use crate::clients::aws::{Keys, Source};
+use crate::clients::aws::{RoleSource, S3Keys};
 use crate::endpoint::Endpoint;
-use crate::setup::draft::existing::Listener;
-use crate::setup::draft::{Draft, Yaml, whole_path, yaml};
+use crate::setup::draft::existing::ExistingListener;
+use crate::setup::draft::{ConfigDraft, Yaml, absolute_path, yaml};
 
 /// The paths of two files with keys.
 #[derive(Clone)]
@@ -18,15 +18,15 @@ pub(super) struct KeyFiles {
 
 /// The value of `upstream.credentials`, for the files of the gate's keys. Without files, the gate has the role of the wishes.
 pub(super) fn credentials(
-    draft: &mut Draft,
+    draft: &mut ConfigDraft,
     files: Option<&KeyFiles>,
-    keys: &Keys,
+    keys: &S3Keys,
     store: &Endpoint,
 ) -> io::Result<Yaml> {
-    let source = match (files, draft.wishes.role.source()) {
+    let source = match (files, draft.options.role.source()) {
         (Some(files), _) => files.keys(),
         (None, role) => {
-            draft.steps.risk(format!(
+            draft.steps.add_risk(format!(
                 "{}: the job gets all rights of the gate's role, also for reads. Keep them the same as the job's.",
                 store.address()
             ));
@@ -37,15 +37,15 @@ pub(super) fn credentials(
     Ok(yaml! { s3: yaml! { region: &*keys.region, host: store.host() }.and(source) })
 }
 
-fn keys_of_role(role: Source) -> io::Result<Yaml> {
+fn keys_of_role(role: RoleSource) -> io::Result<Yaml> {
     Ok(match role {
-        Source::Process(words) => yaml! { credential_process: words },
-        Source::WebIdentity(identity) => {
+        RoleSource::Process(words) => yaml! { credential_process: words },
+        RoleSource::WebIdentity(identity) => {
             let keys = yaml! {
                 role_arn: identity.role_arn,
-                token_file: whole_path(&identity.token_file)?,
+                token_file: absolute_path(&identity.token_file)?,
                 sts_url: identity.sts_url.to_string(),
-                ca_file: identity.ca_file.as_deref().map(whole_path).transpose()?,
+                ca_file: identity.ca_file.as_deref().map(absolute_path).transpose()?,
             };
             yaml! { web_identity: keys }
         }
@@ -53,20 +53,20 @@ fn keys_of_role(role: Source) -> io::Result<Yaml> {
 }
 
 impl KeyFiles {
-    pub fn add(draft: &mut Draft, name: &str, keys: &Keys) -> io::Result<KeyFiles> {
+    pub fn add(draft: &mut ConfigDraft, name: &str, keys: &S3Keys) -> io::Result<KeyFiles> {
         Ok(KeyFiles {
-            access: draft.secret(&format!("{name}-access-key"), keys.access_key())?,
-            secret: draft.secret(&format!("{name}-secret-key"), keys.secret_key())?,
+            access: draft.add_secret(&format!("{name}-access-key"), keys.access_key())?,
+            secret: draft.add_secret(&format!("{name}-secret-key"), keys.secret_key())?,
         })
     }
 
     /// `None` if the gate doesn't sign, or has a role.
-    pub fn of_gate(listener: &Listener) -> Option<KeyFiles> {
+    pub fn of_gate(listener: &ExistingListener) -> Option<KeyFiles> {
         KeyFiles::read(&listener.upstream["credentials"]["s3"])
     }
 
     /// Those of each client that may write.
-    pub fn of_clients(listener: &Listener) -> impl Iterator<Item = KeyFiles> {
+    pub fn of_clients(listener: &ExistingListener) -> impl Iterator<Item = KeyFiles> {
         listener
             .writers()
             .filter_map(|client| KeyFiles::read(&client["s3"]))
@@ -80,7 +80,7 @@ impl KeyFiles {
     }
 
     /// Whether a client has the very same files, also by a link.
-    pub fn are_those_of_a_client(&self, listener: &Listener) -> bool {
+    pub fn are_those_of_a_client(&self, listener: &ExistingListener) -> bool {
         let real =
             |files: &KeyFiles| [&files.access, &files.secret].map(|path| std::fs::canonicalize(path).ok());
         KeyFiles::of_clients(listener).any(|files| real(&files) == real(self))

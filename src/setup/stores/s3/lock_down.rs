@@ -10,74 +10,80 @@ use ipnet::IpNet;
 use serde_json::json;
 
 use super::keys::KeyFiles;
-use super::policy::Places;
-use super::{Product, minio};
+use super::policy::PolicyResources;
+use super::{S3Product, minio};
 use crate::base::lock_down::LockDown;
 use crate::endpoint::Endpoint;
-use crate::setup::draft::existing::Listener;
-use crate::setup::draft::{Draft, shell};
-use crate::setup::stores::drafting::{grouped, secret_in};
+use crate::setup::draft::existing::ExistingListener;
+use crate::setup::draft::{ConfigDraft, shell_quote};
+use crate::setup::stores::drafting::{grouped, read_secret_file};
 use crate::setup::stores::firewall::Firewall;
-use crate::setup::stores::request::{Direction, Request, shown};
-use crate::setup::stores::step::Step;
+use crate::setup::stores::lock_down_options::{LockDownDirection, LockDownOptions, format_network};
+use crate::setup::stores::step::LockDownStep;
 
 pub(in crate::setup::stores) async fn of_listener(
-    listener: &Listener,
+    listener: &ExistingListener,
     url: &Endpoint,
-    request: &Request,
-) -> io::Result<Step> {
+    options: &LockDownOptions,
+) -> io::Result<LockDownStep> {
     let region = listener.upstream["credentials"]["s3"]["region"].as_str();
-    let product = Product::at(url, region.unwrap_or_default()).await;
+    let product = S3Product::at(url, region.unwrap_or_default()).await;
     if is_by_network(listener) {
         // A new gate's host may not reach the store yet.
-        return match (product, request.direction) {
-            (Ok(product @ Product::Amazon(_)), Direction::Close) => Ok(by_bucket_policy(
-                &Places::of_listener(listener),
+        return match (product, options.direction) {
+            (Ok(product @ S3Product::Amazon(_)), LockDownDirection::Close) => Ok(by_bucket_policy(
+                &PolicyResources::of_listener(listener),
                 product,
-                &request.gates_at(url, None).await?,
+                &options.gates_at(url, None).await?,
             )
             .into()),
-            (Ok(Product::Amazon(_)), Direction::Open) => Ok(Step::from(
+            (Ok(S3Product::Amazon(_)), LockDownDirection::Open) => Ok(LockDownStep::from(
                 "Amazon S3: remove the lock-down's statements from each bucket's policy.".to_owned(),
             )),
-            _ => Firewall::of(url).step(url, request).await,
+            _ => Firewall::of(url).step(url, options).await,
         };
     }
     let product = product?;
     let has_keys = KeyFiles::of_clients(listener).next().is_some();
-    let places = Places::of_listener(listener);
-    Ok(Step::from(match (request.direction, listener.referer_file()) {
-        (Direction::Close, None) if product.has_conditions() => return Err(lacks_secret(listener, request)),
-        _ if product == Product::Minio && has_keys => return minio::step(listener, url, request),
-        (Direction::Close, Some(file)) => {
-            by_secret(&places, product, &secret_in(file)?) + &end_of_own_user(listener)
-        }
-        (Direction::Close, None) => by_own_user(&places, KeyFiles::of_gate(listener).as_ref()),
-        (Direction::Open, _) => "S3: remove the lock-down's policy from the job's user or role.".to_owned(),
-    }))
+    let places = PolicyResources::of_listener(listener);
+    Ok(LockDownStep::from(
+        match (options.direction, listener.referer_file()) {
+            (LockDownDirection::Close, None) if product.has_conditions() => {
+                return Err(lacks_secret(listener, options));
+            }
+            _ if product == S3Product::Minio && has_keys => return minio::step(listener, url, options),
+            (LockDownDirection::Close, Some(file)) => {
+                by_secret(&places, product, &read_secret_file(file)?) + &end_of_own_user(listener)
+            }
+            (LockDownDirection::Close, None) => by_own_user(&places, KeyFiles::of_gate(listener).as_ref()),
+            (LockDownDirection::Open, _) => {
+                "S3: remove the lock-down's policy from the job's user or role.".to_owned()
+            }
+        },
+    ))
 }
 
 /// Gives the listener a secret, if its store can demand one.
 pub(in crate::setup::stores) async fn migrate(
-    listener: &Listener,
+    listener: &ExistingListener,
     url: &Endpoint,
-    draft: &mut Draft,
+    draft: &mut ConfigDraft,
 ) -> io::Result<()> {
     let may_need = listener.s3.is_object() && listener.referer_file().is_none() && !is_by_network(listener);
-    if may_need && Product::at(url, "").await?.has_conditions() {
+    if may_need && S3Product::at(url, "").await?.has_conditions() {
         draft.add_referer_file(listener)?;
     }
     Ok(())
 }
 
-pub(super) fn is_by_network(listener: &Listener) -> bool {
+pub(super) fn is_by_network(listener: &ExistingListener) -> bool {
     let has_account = listener.referer_file().is_some() || KeyFiles::of_clients(listener).next().is_some();
     listener
         .lock_down
         .map_or(!has_account, |kind| kind == LockDown::Network)
 }
 
-pub(super) fn by_secret(places: &Places, product: Product, secret: &str) -> String {
+pub(super) fn by_secret(places: &PolicyResources, product: S3Product, secret: &str) -> String {
     format!(
         "S3: give the job's user or role this policy, and then remove an earlier one for the same places. Keep it secret:\n    {}{}",
         places.denial(product, Some(secret)),
@@ -86,26 +92,26 @@ pub(super) fn by_secret(places: &Places, product: Product, secret: &str) -> Stri
 }
 
 /// `files` have the gate's keys, unless it has a role.
-pub(super) fn by_own_user(places: &Places, files: Option<&KeyFiles>) -> String {
+pub(super) fn by_own_user(places: &PolicyResources, files: Option<&KeyFiles>) -> String {
     let start = files.map_or("S3:".into(), |files| {
         format!(
             "S3: give the gate a user with the job's rights and no others, and put its keys into {} and {}.\n\
              Make each later change of the job's rights for both users. Then",
-            shell(&files.access),
-            shell(&files.secret)
+            shell_quote(&files.access),
+            shell_quote(&files.secret)
         )
     });
     format!(
         "{start} add this policy to the job's user:\n    {}",
-        places.denial(Product::Other, None)
+        places.denial(S3Product::Other, None)
     )
 }
 
 /// A request has one of the two addresses: the second one if it comes through a VPC endpoint.
-pub(super) fn by_bucket_policy(places: &Places, product: Product, gates: &[IpNet]) -> String {
+pub(super) fn by_bucket_policy(places: &PolicyResources, product: S3Product, gates: &[IpNet]) -> String {
     let gates = match gates {
-        [one] => json!(shown(one)),
-        all => all.iter().map(shown).collect(),
+        [one] => json!(format_network(one)),
+        all => all.iter().map(format_network).collect(),
     };
     let statement = |place: &str| {
         let statement = json!({
@@ -146,7 +152,7 @@ fn bucket_of(place: &str) -> &str {
     place.split('/').next().unwrap_or_default()
 }
 
-fn end_of_own_user(listener: &Listener) -> String {
+fn end_of_own_user(listener: &ExistingListener) -> String {
     match KeyFiles::of_gate(listener).filter(|files| !files.are_those_of_a_client(listener)) {
         Some(_) => {
             "\nThen name the job's own key files in upstream.credentials, reload, and delete the gate's user."
@@ -156,13 +162,13 @@ fn end_of_own_user(listener: &Listener) -> String {
     }
 }
 
-fn lacks_secret(listener: &Listener, request: &Request) -> io::Error {
+fn lacks_secret(listener: &ExistingListener, options: &LockDownOptions) -> io::Error {
     io::Error::other(format!(
         "it has no upstream.referer_file, so the gate needs a copy of the job's rights, which no later change reaches. This \
          adds the key, and prints the next step: fencegate lock-down -c {} --migrate {}\n\
          If a firewall closes this store, write `lock_down: network` in the listener",
-        shell(&request.file),
-        shell(&listener.name)
+        shell_quote(&options.file),
+        shell_quote(&listener.name)
     ))
 }
 

@@ -8,47 +8,54 @@ use std::path::Path;
 
 use ring::digest::{SHA256, digest};
 
-use super::Product;
+use super::S3Product;
 use super::keys::KeyFiles;
-use super::policy::Places;
+use super::policy::PolicyResources;
 use crate::base::{hex, percent};
 use crate::endpoint::Endpoint;
 use crate::report::is_copied_user;
-use crate::setup::draft::existing::Listener;
-use crate::setup::draft::whole_path;
-use crate::setup::stores::drafting::secret_in;
-use crate::setup::stores::request::{Direction, Request};
-use crate::setup::stores::step::{Step, call, script};
+use crate::setup::draft::absolute_path;
+use crate::setup::draft::existing::ExistingListener;
+use crate::setup::stores::drafting::read_secret_file;
+use crate::setup::stores::lock_down_options::{LockDownDirection, LockDownOptions};
+use crate::setup::stores::step::{LockDownStep, call, script};
 
 /// What the script must know of a listener.
-struct Job<'l> {
-    listener: &'l Listener,
+struct MinioJob<'l> {
+    listener: &'l ExistingListener,
     /// Those of its clients that may write.
     access_keys: Vec<String>,
 }
 
 /// The policies of all listeners at one server are made in one run, because a place can move from one to another.
-pub(super) fn step(listener: &Listener, url: &Endpoint, request: &Request) -> io::Result<Step> {
-    let all = request.existing.listeners().iter();
+pub(super) fn step(
+    listener: &ExistingListener,
+    url: &Endpoint,
+    options: &LockDownOptions,
+) -> io::Result<LockDownStep> {
+    let all = options.existing.listeners().iter();
     let is_locked =
-        |one: &&Listener| one.referer_file().is_some() && KeyFiles::of_clients(one).next().is_some();
-    let (chosen, kept): (Vec<_>, Vec<_>) = match request.direction {
-        Direction::Close => {
+        |one: &&ExistingListener| one.referer_file().is_some() && KeyFiles::of_clients(one).next().is_some();
+    let (chosen, kept): (Vec<_>, Vec<_>) = match options.direction {
+        LockDownDirection::Close => {
             let here = all
                 .clone()
                 .filter(is_locked)
                 .filter(|one| one.has_url_of(url) && one.referer_file() == listener.referer_file());
             (here.collect(), all.collect())
         }
-        Direction::Open => all.partition(|one| one.name == listener.name),
+        LockDownDirection::Open => all.partition(|one| one.name == listener.name),
     };
-    let jobs = chosen.into_iter().map(Job::of).collect::<io::Result<Vec<_>>>()?;
+    let jobs = chosen
+        .into_iter()
+        .map(MinioJob::of)
+        .collect::<io::Result<Vec<_>>>()?;
     let mut steps = Vec::new();
-    if request.direction == Direction::Close {
+    if options.direction == LockDownDirection::Close {
         // It stops before the first change if another set-up is in the way.
         steps.extend(
             jobs.iter()
-                .flat_map(|job| job.for_each_key("find_earlier", request)),
+                .flat_map(|job| job.for_each_key("find_earlier", options)),
         );
         for job in &jobs {
             steps.push(job.deny()?);
@@ -58,18 +65,18 @@ pub(super) fn step(listener: &Listener, url: &Endpoint, request: &Request) -> io
     let kept = kept.collect::<io::Result<Vec<_>>>()?;
     steps.push(call("remove_all_but", kept.iter().map(String::as_str)));
     for job in &jobs {
-        steps.extend(job.end_earlier_lock_down(request)?);
+        steps.extend(job.end_earlier_lock_down(options)?);
     }
-    steps.push(call("echo", [done(request.direction)]));
+    steps.push(call("echo", [done(options.direction)]));
     // No policy has this name.
     let prefix = prefix(jobs[0].listener)?.unwrap_or("fencegate-none-".into());
     let variables = [
         ("URL", &*usual_url(url)),
-        ("ALIAS", &*request.alias),
+        ("ALIAS", &*options.alias),
         ("PREFIX", &*prefix),
     ];
-    Ok(Step {
-        text: text(&request.alias, &request.run_line(&jobs[0].listener.name)),
+    Ok(LockDownStep {
+        text: text(&options.alias, &options.run_line(&jobs[0].listener.name)),
         script: Some(script(&about(url), &variables, &steps, include_str!("minio.sh"))),
     })
 }
@@ -81,10 +88,10 @@ pub(super) fn text(alias: &str, run_line: &str) -> String {
     )
 }
 
-impl Job<'_> {
-    fn of(listener: &Listener) -> io::Result<Job<'_>> {
-        let access_keys = KeyFiles::of_clients(listener).map(|files| secret_in(&files.access));
-        Ok(Job {
+impl MinioJob<'_> {
+    fn of(listener: &ExistingListener) -> io::Result<MinioJob<'_>> {
+        let access_keys = KeyFiles::of_clients(listener).map(|files| read_secret_file(&files.access));
+        Ok(MinioJob {
             listener,
             access_keys: access_keys.collect::<io::Result<_>>()?,
         })
@@ -96,18 +103,18 @@ impl Job<'_> {
         let words = words
             .into_iter()
             .chain(self.access_keys.iter().map(String::as_str));
-        let policy = Places::of_listener(self.listener).denial(Product::Minio, Some("@SECRET@"));
+        let policy = PolicyResources::of_listener(self.listener).denial(S3Product::Minio, Some("@SECRET@"));
         Ok(format!("{} <<'POLICY'\n{policy:#}\nPOLICY", call("deny", words)))
     }
 
     /// The calls of a function that looks at the denials of other set-ups.
-    fn for_each_key(&self, function: &str, request: &Request) -> Vec<String> {
-        let kind = match request.direction {
-            Direction::Close => "all",
-            Direction::Open => "unconditional",
+    fn for_each_key(&self, function: &str, options: &LockDownOptions) -> Vec<String> {
+        let kind = match options.direction {
+            LockDownDirection::Close => "all",
+            LockDownDirection::Open => "unconditional",
         };
-        let places = Places::of_listener(self.listener);
-        let arns = Vec::from_iter(places.of_objects().map(|place| Product::Minio.arn(place)));
+        let places = PolicyResources::of_listener(self.listener);
+        let arns = Vec::from_iter(places.of_objects().map(|place| S3Product::Minio.arn(place)));
         let line = |key: &String| {
             call(
                 function,
@@ -119,15 +126,15 @@ impl Job<'_> {
 
     /// Up to version 0.8, the job's user lost all writes, and the gate got a user with a copy of its rights. The old denial
     /// goes before the gate takes the job's keys, so the job can write at each moment.
-    fn end_earlier_lock_down(&self, request: &Request) -> io::Result<Vec<String>> {
+    fn end_earlier_lock_down(&self, options: &LockDownOptions) -> io::Result<Vec<String>> {
         let copy = self.copy_of_keys()?;
-        let is_closing = request.direction == Direction::Close;
+        let is_closing = options.direction == LockDownDirection::Close;
         let mut steps = Vec::new();
         if is_closing && copy.as_ref().is_some_and(|copy| is_copied_user(&copy.user)) {
-            steps.push(call("reload_gate", [&*request.file]));
+            steps.push(call("reload_gate", [&*options.file]));
         }
-        steps.extend(self.for_each_key("remove_earlier", request));
-        let Some(Copy {
+        steps.extend(self.for_each_key("remove_earlier", options));
+        let Some(CopiedKeys {
             user,
             of_job,
             of_gate,
@@ -138,10 +145,10 @@ impl Job<'_> {
         for (target, link) in [(of_job.access, of_gate.access), (of_job.secret, of_gate.secret)] {
             steps.push(call("link", [&*link_target(&target, &link)?, &*link]));
         }
-        if is_copied_user(&user) && request.existing.may_have_several_gates() {
+        if is_copied_user(&user) && options.existing.may_have_several_gates() {
             let advice = format!(
                 "Give the other gates the same files. Then: mc admin user remove {} {user}",
-                request.alias
+                options.alias
             );
             steps.push(call("echo", [&*advice]));
         } else if is_copied_user(&user) {
@@ -151,17 +158,17 @@ impl Job<'_> {
     }
 
     /// `None` if the gate reads the job's own files, or has a user or a role that an operator has given it.
-    fn copy_of_keys(&self) -> io::Result<Option<Copy>> {
+    fn copy_of_keys(&self) -> io::Result<Option<CopiedKeys>> {
         let (Some(of_gate), Some(of_job)) = (
             KeyFiles::of_gate(self.listener),
             KeyFiles::of_clients(self.listener).next(),
         ) else {
             return Ok(None);
         };
-        let user = secret_in(&of_gate.access)?;
+        let user = read_secret_file(&of_gate.access)?;
         let is_copy = is_copied_user(&user) || self.access_keys == [user.clone()];
         Ok(
-            (is_copy && !of_gate.are_those_of_a_client(self.listener)).then_some(Copy {
+            (is_copy && !of_gate.are_those_of_a_client(self.listener)).then_some(CopiedKeys {
                 user,
                 of_job,
                 of_gate,
@@ -171,7 +178,7 @@ impl Job<'_> {
 }
 
 /// The gate has files of its own, which an earlier `init` has made.
-struct Copy {
+struct CopiedKeys {
     /// The access key in them.
     user: String,
     of_job: KeyFiles,
@@ -183,17 +190,17 @@ fn link_target(target: &str, link: &str) -> io::Result<String> {
     let target = Path::new(target);
     match target.file_name() {
         Some(name) if target.parent() == Path::new(link).parent() => Ok(name.to_string_lossy().into()),
-        _ => whole_path(target),
+        _ => absolute_path(target),
     }
 }
 
-fn policy_name(listener: &Listener) -> io::Result<Option<String>> {
+fn policy_name(listener: &ExistingListener) -> io::Result<Option<String>> {
     let name = percent::encoded(&listener.name).replace('%', ".");
     Ok(prefix(listener)?.map(|prefix| prefix + &name))
 }
 
-fn prefix(listener: &Listener) -> io::Result<Option<String>> {
-    let secret = listener.referer_file().map(secret_in).transpose()?;
+fn prefix(listener: &ExistingListener) -> io::Result<Option<String>> {
+    let secret = listener.referer_file().map(read_secret_file).transpose()?;
     let hash = secret.map(|secret| digest(&SHA256, secret.as_bytes()));
     Ok(hash.map(|hash| format!("fencegate-{}-", hex(&hash.as_ref()[..4]))))
 }
@@ -216,9 +223,9 @@ fn about(url: &Endpoint) -> String {
     )
 }
 
-fn done(direction: Direction) -> &'static str {
+fn done(direction: LockDownDirection) -> &'static str {
     match direction {
-        Direction::Close => "MinIO is locked down. See that it holds with fencegate verify.",
-        Direction::Open => "MinIO takes direct writes of the job again.",
+        LockDownDirection::Close => "MinIO is locked down. See that it holds with fencegate verify.",
+        LockDownDirection::Open => "MinIO takes direct writes of the job again.",
     }
 }

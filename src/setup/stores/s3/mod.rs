@@ -3,10 +3,10 @@
 //!
 //! The gate can't check temporary keys. Such a job keeps its own signature, and the gate lends it nothing.
 
-mod closing;
 mod host;
 mod keys;
 pub(super) mod lock_down;
+mod lock_down_method;
 mod minio;
 mod own_signature;
 mod policy;
@@ -15,28 +15,28 @@ mod product;
 use std::io;
 use std::net::IpAddr;
 
-use self::closing::Closing;
 use self::keys::KeyFiles;
-pub(super) use self::product::Product;
-use super::drafting::{secret_in, takes_any_password, upstream_tls};
-use super::location::{Location, own_listeners};
-use crate::clients::aws::Keys;
-use crate::clients::http::{Login, s3_code};
+use self::lock_down_method::S3LockDownMethod;
+pub(super) use self::product::S3Product;
+use super::drafting::{any_password_error, read_secret_file, upstream_tls};
+use super::location::{HttpLocation, own_listeners};
+use crate::clients::aws::S3Keys;
+use crate::clients::http::{HttpStoreLogin, s3_code};
 use crate::endpoint::Endpoint;
-use crate::setup::draft::existing::Listener;
-use crate::setup::draft::{Draft, Position, Yaml, yaml};
+use crate::setup::draft::existing::ExistingListener;
+use crate::setup::draft::{ConfigDraft, RulePosition, Yaml, yaml};
 
 /// The listener for some buckets.
-struct Entrance {
+struct S3Listener {
     name: String,
     /// The `HOST:PORT` at which the jobs reach it.
     address: String,
-    closing: Closing,
+    lock_down_method: S3LockDownMethod,
 }
 
 /// The buckets have the same server. A job has one address for all of them.
-pub(super) async fn add(draft: &mut Draft, buckets: &[Location<'_>]) -> io::Result<()> {
-    let Some(first @ Location { url, .. }) = buckets.first() else {
+pub(super) async fn add(draft: &mut ConfigDraft, buckets: &[HttpLocation<'_>]) -> io::Result<()> {
+    let Some(first @ HttpLocation { url, .. }) = buckets.first() else {
         return Ok(());
     };
     for bucket in buckets {
@@ -44,37 +44,43 @@ pub(super) async fn add(draft: &mut Draft, buckets: &[Location<'_>]) -> io::Resu
         check(bucket).await?;
     }
     let region = match &first.login {
-        Login::S3(keys) => &*keys.region,
-        Login::Anonymous | Login::Password { .. } => "",
+        HttpStoreLogin::S3(keys) => &*keys.region,
+        HttpStoreLogin::Anonymous | HttpStoreLogin::Password { .. } => "",
     };
-    let product = Product::of(first, region).await?;
+    let product = S3Product::of(first, region).await?;
     let keys = permanent_keys(draft, first)?;
     // The `Host` that the job must sign, if the name of the local port won't do.
     let host = match keys {
         Some(_) => None,
         None => own_signature::needed_host(first).await?,
     };
-    let entrance = match listener_to_extend(draft, buckets, keys)? {
+    let s3_listener = match listener_to_extend(draft, buckets, keys)? {
         Some(listener) => extend(draft, &listener, buckets, product)?,
         None => add_listener(draft, (buckets, product), keys, host.as_deref())?,
     };
     let via = match &host {
-        Some(host) => own_signature::by_proxy(draft, first, host, &entrance.address)?,
+        Some(host) => own_signature::by_proxy(draft, first, host, &s3_listener.address)?,
         // `AWS_ENDPOINT_URL` would send each other service to the gate too, also STS.
-        None => draft.via(VARIABLE, &url.without_path(), &entrance.address, ""),
+        None => draft.add_via(VARIABLE, &url.without_path(), &s3_listener.address, ""),
     };
     for bucket in buckets {
-        draft.ways.push(bucket.way(&entrance.name, &via, host.clone()));
+        draft
+            .trial_reads
+            .push(bucket.trial_read(&s3_listener.name, &via, host.clone()));
         draft.steps.stores.push(url.for_job("", bucket.path_or("BUCKET")));
     }
     let places: Vec<_> = buckets.iter().map(|bucket| bucket.in_words("bucket")).collect();
     draft.steps.found.push(format!(
         "S3{} at {}, with {}",
-        if product == Product::Minio { " (MinIO)" } else { "" },
+        if product == S3Product::Minio {
+            " (MinIO)"
+        } else {
+            ""
+        },
         url.address(),
         places.join(" and ")
     ));
-    draft.steps.note(format!(
+    draft.steps.add_note(format!(
         "S3: the gate refuses writes outside the named buckets and folders{}.",
         if keys.is_some() {
             ", form uploads, STS and the admin API"
@@ -82,32 +88,32 @@ pub(super) async fn add(draft: &mut Draft, buckets: &[Location<'_>]) -> io::Resu
             ""
         }
     ));
-    entrance
-        .closing
-        .add_step(draft, &entrance.name, buckets, product)
+    s3_listener
+        .lock_down_method
+        .add_step(draft, &s3_listener.name, buckets, product)
         .await
 }
 
 fn add_listener(
-    draft: &mut Draft,
-    (buckets, product): (&[Location<'_>], Product),
-    keys: Option<&Keys>,
+    draft: &mut ConfigDraft,
+    (buckets, product): (&[HttpLocation<'_>], S3Product),
+    keys: Option<&S3Keys>,
     host: Option<&str>,
-) -> io::Result<Entrance> {
+) -> io::Result<S3Listener> {
     let url = buckets[0].url;
-    let name = draft.unique("s3");
+    let name = draft.unique_name("s3");
     let of_job = keys
         .map(|keys| KeyFiles::add(draft, &format!("{name}-job"), keys))
         .transpose()?;
-    let closing = Closing::of_new(draft, &name, (&buckets[0], product), keys)?;
-    let of_gate = match &closing {
-        _ if draft.wishes.role.source().is_some() => None,
-        Closing::OwnUser { of_gate } => of_gate.as_ref(),
-        Closing::Secret { .. } | Closing::Network => of_job.as_ref(),
+    let lock_down_method = S3LockDownMethod::of_new(draft, &name, (&buckets[0], product), keys)?;
+    let of_gate = match &lock_down_method {
+        _ if draft.options.role.source().is_some() => None,
+        S3LockDownMethod::OwnUser { of_gate } => of_gate.as_ref(),
+        S3LockDownMethod::Secret { .. } | S3LockDownMethod::Network => of_job.as_ref(),
     };
     let credentials = keys.map(|keys| keys::credentials(draft, of_gate, keys, url));
     let keys = draft
-        .lock_down_key(matches!(closing, Closing::Network))
+        .lock_down_key(matches!(lock_down_method, S3LockDownMethod::Network))
         .and(yaml! {
             s3: yaml! { domains: domains(draft, (keys.is_some() || host.is_some()).then_some(url)) },
             clients: Vec::from_iter(of_job.iter().map(|files| yaml! { name: "job", s3: files.keys() })),
@@ -116,58 +122,58 @@ fn add_listener(
                 host: host.filter(|_| !product.is_amazon()),
                 tls: upstream_tls(draft, url)?,
                 credentials: credentials.transpose()?,
-                referer_file: closing.referer_file(),
+                referer_file: lock_down_method.referer_file(),
             },
             rules: rules(draft, &name, buckets),
         });
-    let address = draft.listener(&name, 8080, keys);
-    Ok(Entrance {
+    let address = draft.add_listener(&name, 8080, keys);
+    Ok(S3Listener {
         name,
         address,
-        closing,
+        lock_down_method,
     })
 }
 
 fn extend(
-    draft: &mut Draft,
-    listener: &Listener,
-    buckets: &[Location<'_>],
-    product: Product,
-) -> io::Result<Entrance> {
+    draft: &mut ConfigDraft,
+    listener: &ExistingListener,
+    buckets: &[HttpLocation<'_>],
+    product: S3Product,
+) -> io::Result<S3Listener> {
     let rules = rules(draft, &listener.name, buckets);
-    Ok(Entrance {
+    Ok(S3Listener {
         name: listener.name.clone(),
-        address: draft.extend(listener, rules, Position::Last),
-        closing: Closing::of_existing(draft, listener, product)?,
+        address: draft.extend(listener, rules, RulePosition::Last),
+        lock_down_method: S3LockDownMethod::of_existing(draft, listener, product)?,
     })
 }
 
 /// A job has one endpoint for a server, so its further buckets belong to the listener that it has there.
 fn listener_to_extend(
-    draft: &mut Draft,
-    buckets: &[Location<'_>],
-    keys: Option<&Keys>,
-) -> io::Result<Option<Listener>> {
+    draft: &mut ConfigDraft,
+    buckets: &[HttpLocation<'_>],
+    keys: Option<&S3Keys>,
+) -> io::Result<Option<ExistingListener>> {
     let url = buckets[0].url;
     let mut own = own_listeners(draft, buckets)?;
     own.retain(|listener| listener.s3.is_object());
-    let has_keys = |listener: &Listener, keys: &Keys| {
-        let mut known = KeyFiles::of_clients(listener).map(|files| secret_in(&files.access));
+    let has_keys = |listener: &ExistingListener, keys: &S3Keys| {
+        let mut known = KeyFiles::of_clients(listener).map(|files| read_secret_file(&files.access));
         known.any(|key| key.is_ok_and(|key| key == keys.access_key()))
     };
-    let takes_job = |listener: &&Listener| match keys {
+    let takes_job = |listener: &&ExistingListener| match keys {
         Some(keys) => has_keys(listener, keys) && listener.store().is_ok_and(|own| is_same_site(&own, url)),
         None => listener.clients.is_null() && listener.has_url_of(url),
     };
     let found = own.iter().find(takes_job);
     match (found, own.iter().find(|listener| listener.has_url_of(url))) {
-        (None, Some(other)) if matches!(buckets[0].login, Login::Anonymous) => {
+        (None, Some(other)) if matches!(buckets[0].login, HttpStoreLogin::Anonymous) => {
             return Err(io::Error::other(format!(
                 "the listener {:?} takes this job only with its keys; put them into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
                 other.name
             )));
         }
-        (None, Some(other)) => draft.steps.note(format!(
+        (None, Some(other)) => draft.steps.add_note(format!(
             "Warning: the listener {} has other keys for this job, so these get a second port. For new keys, see docs/changes.md.",
             other.name
         )),
@@ -186,7 +192,7 @@ fn is_same_site(one: &Endpoint, other: &Endpoint) -> bool {
 
 /// Under `--catch` or a proxy, the job keeps the store's own name. A store other than Amazon's may not look for a bucket in
 /// the host. So either the gate signs, and moves such a bucket into the path, or `upstream.host` refuses it.
-fn domains(draft: &Draft, store: Option<&Endpoint>) -> Vec<String> {
+fn domains(draft: &ConfigDraft, store: Option<&Endpoint>) -> Vec<String> {
     let of_store = store.map(|url| url.server_name().to_ascii_lowercase());
     let mut names: Vec<_> = of_store
         .into_iter()
@@ -198,9 +204,9 @@ fn domains(draft: &Draft, store: Option<&Endpoint>) -> Vec<String> {
 }
 
 /// The store must take the job's keys, and no wrong ones.
-async fn check(bucket: &Location<'_>) -> io::Result<()> {
-    let answer = bucket.read(&bucket.login).await?;
-    match s3_code(&answer) {
+async fn check(bucket: &HttpLocation<'_>) -> io::Result<()> {
+    let response = bucket.read(&bucket.login).await?;
+    match s3_code(&response) {
         None | Some("NoSuchKey" | "AccessDenied") => {}
         Some(code)
             if bucket.path.is_empty() && !matches!(code, "InvalidAccessKeyId" | "SignatureDoesNotMatch") => {}
@@ -211,46 +217,49 @@ async fn check(bucket: &Location<'_>) -> io::Result<()> {
             )));
         }
     }
-    if let Login::S3(keys) = &bucket.login
-        && s3_code(&bucket.read(&Login::S3(keys.with_wrong_secret())).await?) == Some("NoSuchKey")
+    if let HttpStoreLogin::S3(keys) = &bucket.login
+        && s3_code(&bucket.read(&HttpStoreLogin::S3(keys.with_wrong_secret())).await?) == Some("NoSuchKey")
     {
-        return Err(takes_any_password(
+        return Err(any_password_error(
             "let it check keys, or run init without the job's",
         ));
     }
     Ok(())
 }
 
-fn permanent_keys<'p>(draft: &mut Draft, bucket: &'p Location<'_>) -> io::Result<Option<&'p Keys>> {
+fn permanent_keys<'p>(
+    draft: &mut ConfigDraft,
+    bucket: &'p HttpLocation<'_>,
+) -> io::Result<Option<&'p S3Keys>> {
     let why = match &bucket.login {
-        Login::S3(keys) if !keys.are_temporary() => {
-            draft.note_login();
+        HttpStoreLogin::S3(keys) if !keys.are_temporary() => {
+            draft.add_login_risk();
             return Ok(Some(keys));
         }
-        Login::S3(_) => "the job's keys are temporary",
-        Login::Anonymous | Login::Password { .. } => {
+        HttpStoreLogin::S3(_) => "the job's keys are temporary",
+        HttpStoreLogin::Anonymous | HttpStoreLogin::Password { .. } => {
             draft.steps.without_password.push(bucket.url.address());
             "init has found no keys in AWS_ACCESS_KEY_ID or a profile"
         }
     };
-    if draft.wishes.role.source().is_some() {
+    if draft.options.role.source().is_some() {
         return Err(io::Error::other(format!(
             "the gate lends its role only to a job whose login it checks, but {why}; give the job permanent keys that may only \
              read, or leave out the gate's role"
         )));
     }
-    draft.note_no_login(&bucket.url.address(), why);
+    draft.add_no_login_risk(&bucket.url.address(), why);
     Ok(None)
 }
 
 /// The holder of a whole bucket may also change its settings, or remove it.
-fn rules(draft: &mut Draft, listener: &str, buckets: &[Location<'_>]) -> Vec<Yaml> {
+fn rules(draft: &mut ConfigDraft, listener: &str, buckets: &[HttpLocation<'_>]) -> Vec<Yaml> {
     let mut rules = Vec::new();
     for bucket in buckets {
         let pattern = bucket.path_or("{bucket}");
-        let fence = bucket.fence(draft, listener, pattern);
+        let fence = bucket.fence_keys(draft, listener, pattern);
         let mut rule = |name, path: String| {
-            yaml! { name: draft.unique(name), match: yaml! { path: path } }.and(fence.clone())
+            yaml! { name: draft.unique_name(name), match: yaml! { path: path } }.and(fence.clone())
         };
         rules.push(rule("job", format!("/{pattern}/{{*key}}")));
         rules.extend((!pattern.contains('/')).then(|| rule("bucket", format!("/{pattern}"))));

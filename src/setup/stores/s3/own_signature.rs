@@ -7,44 +7,44 @@ use std::io;
 use std::net::IpAddr;
 
 use super::VARIABLE;
-use crate::clients::aws::{Source, StsUrl};
-use crate::clients::http::{Login, field};
-use crate::setup::draft::{Draft, Proxy};
-use crate::setup::stores::location::{Location, in_short};
+use crate::clients::aws::{RoleSource, StsUrl};
+use crate::clients::http::{HttpStoreLogin, field};
+use crate::setup::draft::{ConfigDraft, ProxySetup};
+use crate::setup::stores::location::{HttpLocation, summarize_response};
 
 /// The store's own `Host`, unless the same store is shown to answer under the name of a local port.
-pub(super) async fn needed_host(bucket: &Location<'_>) -> io::Result<Option<String>> {
+pub(super) async fn needed_host(bucket: &HttpLocation<'_>) -> io::Result<Option<String>> {
     Ok((!takes_any_name(bucket).await?).then(|| bucket.url.host().to_owned()))
 }
 
 /// Equal answers are not enough, because two empty stores look alike.
-async fn takes_any_name(bucket: &Location<'_>) -> io::Result<bool> {
+async fn takes_any_name(bucket: &HttpLocation<'_>) -> io::Result<bool> {
     const LOCAL: &str = "127.0.0.1:49152";
     let named = bucket.read(&bucket.login).await?;
     let local = match bucket.read_as(LOCAL, &bucket.login).await {
-        Ok(local) if in_short(&local) == in_short(&named) => local,
+        Ok(local) if summarize_response(&local) == summarize_response(&named) => local,
         Ok(_) | Err(_) => return Ok(false),
     };
     // Each node of MinIO has its own value. Amazon's are random.
-    let [own_node, node] = [&named, &local].map(|answer| field(answer, "x-amz-id-2"));
+    let [own_node, node] = [&named, &local].map(|response| field(response, "x-amz-id-2"));
     let name = bucket.url.server_name();
     if node.is_some() && node == own_node || name == "localhost" || name.parse::<IpAddr>().is_ok() {
         return Ok(true);
     }
     // Only the store that has given out temporary keys can tell them from wrong ones.
-    let Login::S3(keys) = &bucket.login else {
+    let HttpStoreLogin::S3(keys) = &bucket.login else {
         return Ok(false);
     };
     let wrong = bucket
-        .read_as(LOCAL, &Login::S3(keys.with_wrong_secret()))
+        .read_as(LOCAL, &HttpStoreLogin::S3(keys.with_wrong_secret()))
         .await?;
-    Ok(in_short(&wrong) != in_short(&local))
+    Ok(summarize_response(&wrong) != summarize_response(&local))
 }
 
 /// Adds the options for the proxy. Returns the gate's URL.
 pub(super) fn by_proxy(
-    draft: &mut Draft,
-    bucket: &Location<'_>,
+    draft: &mut ConfigDraft,
+    bucket: &HttpLocation<'_>,
     host: &str,
     listener: &str,
 ) -> io::Result<String> {
@@ -65,7 +65,7 @@ pub(super) fn by_proxy(
     }
     let direct: Vec<_> = [NOT_BY_PROXY].into_iter().chain(sts.as_deref()).collect();
     let has_port = url.address().eq_ignore_ascii_case(host);
-    draft.steps.proxy = Some(Proxy {
+    draft.steps.proxy = Some(ProxySetup {
         variables: vec![
             format!("{VARIABLE}=http://{host}"),
             format!("no_proxy={}", direct.join(",")),
@@ -77,7 +77,7 @@ pub(super) fn by_proxy(
         },
         gate: gate.clone(),
     });
-    draft.steps.note(format!(
+    draft.steps.add_note(format!(
         "{}: hold's port is the job's HTTP proxy, so add its other hosts without TLS to no_proxy.",
         url.address()
     ));
@@ -85,13 +85,13 @@ pub(super) fn by_proxy(
 }
 
 /// Where the job gets its keys, if that is known.
-pub(super) fn sts_of<'b>(bucket: &'b Location<'_>) -> Option<&'b StsUrl> {
-    let Login::S3(keys) = &bucket.login else {
+pub(super) fn sts_of<'b>(bucket: &'b HttpLocation<'_>) -> Option<&'b StsUrl> {
+    let HttpStoreLogin::S3(keys) = &bucket.login else {
         return None;
     };
     match keys.source.as_deref()? {
-        Source::WebIdentity(identity) => Some(&identity.sts_url),
-        Source::Process(_) => None,
+        RoleSource::WebIdentity(identity) => Some(&identity.sts_url),
+        RoleSource::Process(_) => None,
     }
 }
 

@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::Product;
-use crate::setup::draft::existing::Listener;
+use super::S3Product;
+use crate::setup::draft::existing::ExistingListener;
 
 /// Buckets and folders, as a policy names them behind the start of an ARN.
-pub(super) struct Places(BTreeSet<String>);
+pub(super) struct PolicyResources(BTreeSet<String>);
 
-impl Places {
+impl PolicyResources {
     /// Each path is the `match.path` of a rule. A wildcard stands for each capture, so no fenced object is left out.
-    pub fn of<'p>(paths: impl IntoIterator<Item = &'p str>) -> Places {
+    pub fn of<'p>(paths: impl IntoIterator<Item = &'p str>) -> PolicyResources {
         let mut names = BTreeSet::new();
         for path in paths {
             let name = with_wildcards(path.trim_matches('/'));
@@ -25,13 +25,13 @@ impl Places {
             );
             names.insert(name);
         }
-        Places(names)
+        PolicyResources(names)
     }
 
-    pub fn of_listener(listener: &Listener) -> Places {
-        Places::of(
+    pub fn of_listener(listener: &ExistingListener) -> PolicyResources {
+        PolicyResources::of(
             listener
-                .fenced()
+                .fenced_rules()
                 .map(|rule| rule.condition("path").unwrap_or(ALL)),
         )
     }
@@ -45,10 +45,10 @@ impl Places {
     }
 
     /// The policy for the job's user or role. With a secret, it lets the gate's writes pass. It allows nothing.
-    pub fn denial(&self, product: Product, secret: Option<&str>) -> Value {
+    pub fn denial(&self, product: S3Product, secret: Option<&str>) -> Value {
         let actions = WRITES
             .split(' ')
-            .chain((product == Product::Minio).then_some("ForceDeleteBucket"));
+            .chain((product == S3Product::Minio).then_some("ForceDeleteBucket"));
         let actions = Vec::from_iter(actions.map(|action| format!("s3:{action}")));
         let mut statement = json!({ "Effect": "Deny", "Action": actions });
         if let Some(secret) = secret {
@@ -63,10 +63,10 @@ impl Places {
 fn with_wildcards(path: &str) -> String {
     let mut name = String::new();
     let mut signs = path.chars().peekable();
-    while let Some(sign) = signs.next() {
-        match sign {
-            '{' | '}' if signs.next_if_eq(&sign).is_some() => name.push(sign),
-            '{' => name.extend(signs.find(|sign| *sign == '}').map(|_| '*')),
+    while let Some(character) = signs.next() {
+        match character {
+            '{' | '}' if signs.next_if_eq(&character).is_some() => name.push(character),
+            '{' => name.extend(signs.find(|character| *character == '}').map(|_| '*')),
             '$' => name.push('?'),
             other => name.push(other),
         }
@@ -81,7 +81,7 @@ const WRITES: &str = "PutObject DeleteObject DeleteObjectVersion AbortMultipartU
 
 #[cfg(test)]
 mod tests {
-    use super::Places;
+    use super::PolicyResources;
 
     #[test]
     fn the_places_cover_each_path_and_its_bucket() {
@@ -93,7 +93,7 @@ mod tests {
             ("/lake/{{a}}/${{b}}", &["lake", "lake/{a}/?{b}"]),
         ] {
             assert_eq!(
-                Places::of([path]).0,
+                PolicyResources::of([path]).0,
                 wanted.iter().copied().map(str::to_owned).collect(),
                 "{path}"
             );

@@ -2,60 +2,68 @@
 
 use std::io;
 
-use super::super::location::Location;
-use crate::clients::http::{Login, field};
+use super::super::location::HttpLocation;
+use crate::clients::http::{HttpStoreLogin, field};
 use crate::endpoint::Endpoint;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::setup::stores) enum Product {
+pub(in crate::setup::stores) enum S3Product {
     Minio,
     /// With the partition that its ARNs name.
     Amazon(&'static str),
     Other,
 }
 
-impl Product {
+impl S3Product {
     /// `region` is the one that requests to this store are signed for, or empty.
-    pub async fn at(url: &Endpoint, region: &str) -> io::Result<Product> {
-        Product::of(&Location::as_stranger(url).await?, region).await
+    pub async fn at(url: &Endpoint, region: &str) -> io::Result<S3Product> {
+        S3Product::of(&HttpLocation::anonymous(url).await?, region).await
     }
 
     /// A proxy may have replaced the field `Server`, so MinIO is also asked for what only it has.
-    pub(super) async fn of(place: &Location<'_>, region: &str) -> io::Result<Product> {
-        if place.server() == "AmazonS3" {
-            let region = field(&place.anonymous, "x-amz-bucket-region").unwrap_or(region);
-            return Ok(Product::Amazon(partition(place.url.server_name(), region)));
+    pub(super) async fn of(location: &HttpLocation<'_>, region: &str) -> io::Result<S3Product> {
+        if location.server() == "AmazonS3" {
+            let region = field(&location.anonymous, "x-amz-bucket-region").unwrap_or(region);
+            return Ok(S3Product::Amazon(partition(location.url.server_name(), region)));
         }
-        let is_minio = place.server().starts_with("MinIO") || answers_as_minio(place).await?;
-        Ok(if is_minio { Product::Minio } else { Product::Other })
+        let is_minio = location.server().starts_with("MinIO") || answers_as_minio(location).await?;
+        Ok(if is_minio {
+            S3Product::Minio
+        } else {
+            S3Product::Other
+        })
     }
 
     /// Whether its policies are known to have `aws:Referer`.
     pub(super) fn has_conditions(self) -> bool {
-        self != Product::Other
+        self != S3Product::Other
     }
 
     pub(super) fn is_amazon(self) -> bool {
-        matches!(self, Product::Amazon(_))
+        matches!(self, S3Product::Amazon(_))
     }
 
     pub(super) fn arn(self, name: &str) -> String {
         let partition = match self {
-            Product::Amazon(partition) => partition,
-            Product::Minio | Product::Other => "aws",
+            S3Product::Amazon(partition) => partition,
+            S3Product::Minio | S3Product::Other => "aws",
         };
         format!("arn:{partition}:s3:::{name}")
     }
 }
 
-async fn answers_as_minio(place: &Location<'_>) -> io::Result<bool> {
-    let refusal = place.ask(&Login::Anonymous, "HEAD", "fencegate-init").await?;
+async fn answers_as_minio(location: &HttpLocation<'_>) -> io::Result<bool> {
+    let refusal = location
+        .request(&HttpStoreLogin::Anonymous, "HEAD", "fencegate-init")
+        .await?;
     let mut names = refusal.headers().keys();
     if names.any(|name| name.as_str().starts_with("x-minio-")) {
         return Ok(true);
     }
     // The proxy itself may answer any path.
-    let health = place.get(&Login::Anonymous, "/minio/health/live").await?;
+    let health = location
+        .get(&HttpStoreLogin::Anonymous, "/minio/health/live")
+        .await?;
     Ok(health.status() == 200 && health.body().is_empty() && field(&health, "x-amz-request-id").is_some())
 }
 

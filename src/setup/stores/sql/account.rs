@@ -6,16 +6,16 @@
 
 use std::io;
 
-use super::{Database, Way, login_of};
-use crate::clients::{ClientError, Rejection};
+use super::{SessionRoute, SqlDriver, login_of};
+use crate::clients::{ClientError, StoreErrorKind};
 use crate::endpoint::{Endpoint, UrlError};
-use crate::setup::draft::{self, Draft, LockStep, Target, Yaml, yaml};
+use crate::setup::draft::{self, ConfigDraft, LockSuggestion, RuleTarget, Yaml, yaml};
 use crate::setup::stores::drafting::{check_store, grouped, upstream_tls};
 use crate::setup::stores::firewall::Firewall;
 
 /// One account of the job at a server.
-pub(in crate::setup::stores) struct Account<'u> {
-    pub(super) database: &'static dyn Database,
+pub(in crate::setup::stores) struct SqlAccount<'u> {
+    pub(super) database: &'static dyn SqlDriver,
     pub user: String,
     /// The gate's host needn't know it.
     pub password: Option<String>,
@@ -25,36 +25,36 @@ pub(in crate::setup::stores) struct Account<'u> {
     /// The gate's way to the server, with this login.
     pub server: Endpoint,
     /// A database in which the login has worked.
-    entrance: Option<String>,
+    login_database: Option<String>,
     /// Those of `databases` that the server lacks.
     missing: Vec<String>,
 }
 
-impl<'u> Account<'u> {
+impl<'u> SqlAccount<'u> {
     /// Tries the logins of these URLs. `fallbacks` are for a job that has yet to create its database.
     pub async fn all_of(
-        database: &'static dyn Database,
+        database: &'static dyn SqlDriver,
         urls: &[&'u Endpoint],
         fallbacks: &[&str],
-    ) -> io::Result<Vec<Account<'u>>> {
+    ) -> io::Result<Vec<SqlAccount<'u>>> {
         let completed = |url: &Endpoint| database.with_account(url, &mut Vec::new());
         let mut accounts = Vec::new();
         for urls in grouped(urls.iter().copied(), |url| completed(url).login().user) {
             let server = completed(urls[0]);
             let login = login_of(&server).map_err(io::Error::other)?;
-            let mut account = Account {
+            let mut account = SqlAccount {
                 database,
                 server,
                 user: login.user.unwrap_or_default(),
                 password: login.password,
-                databases: urls.iter().map(|url| url.login().place).collect(),
+                databases: urls.iter().map(|url| url.login().path).collect(),
                 urls,
-                entrance: None,
+                login_database: None,
                 missing: Vec::new(),
             };
             account.check_names().await?;
             account.choose_tls().await?;
-            account.enter(fallbacks).await?;
+            account.find_login_database(fallbacks).await?;
             accounts.push(account);
         }
         Ok(accounts)
@@ -63,7 +63,7 @@ impl<'u> Account<'u> {
     async fn check_names(&self) -> io::Result<()> {
         if self
             .user
-            .contains(|sign: char| "*?\"'`\\".contains(sign) || sign.is_control())
+            .contains(|character: char| "*?\"'`\\".contains(character) || character.is_control())
         {
             return Err(io::Error::other(
                 "init takes no user with * ? \\ or a quote; write its rule by hand",
@@ -80,13 +80,13 @@ impl<'u> Account<'u> {
 
     /// A client may use TLS without checking the certificate, but the gate can't.
     async fn choose_tls(&mut self) -> io::Result<()> {
-        let Some(ways) = self.server.with_and_without_tls() else {
+        let Some(endpoints) = self.server.with_and_without_tls() else {
             return Ok(());
         };
         let tries = if self.server.checks_certificate() { 1 } else { 2 };
         let mut outcome = Ok(());
-        for way in ways.into_iter().take(tries) {
-            outcome = self.try_way(way).await;
+        for endpoint in endpoints.into_iter().take(tries) {
+            outcome = self.try_endpoint(endpoint).await;
             if outcome.is_ok() {
                 break;
             }
@@ -99,30 +99,32 @@ impl<'u> Account<'u> {
         })
     }
 
-    async fn try_way(&mut self, way: Result<Endpoint, UrlError>) -> Result<(), ClientError> {
-        self.server = way?;
+    async fn try_endpoint(&mut self, endpoint: Result<Endpoint, UrlError>) -> Result<(), ClientError> {
+        self.server = endpoint?;
         match self.log_in(&self.databases[0]).await {
-            Err(error) if error.rejection() == Some(Rejection::NoDatabase) || self.lacks_password(&error) => {
+            Err(error)
+                if error.rejection() == Some(StoreErrorKind::NoDatabase) || self.lacks_password(&error) =>
+            {
                 Ok(())
             }
             outcome => outcome,
         }
     }
 
-    async fn enter(&mut self, fallbacks: &[&str]) -> io::Result<()> {
+    async fn find_login_database(&mut self, fallbacks: &[&str]) -> io::Result<()> {
         for database in &self.databases {
             match self.log_in(database).await {
-                Ok(()) => self.entrance = Some(database.clone()),
+                Ok(()) => self.login_database = Some(database.clone()),
                 Err(error) if self.lacks_password(&error) => return Ok(()),
-                Err(error) if error.rejection() == Some(Rejection::NoDatabase) => {
+                Err(error) if error.rejection() == Some(StoreErrorKind::NoDatabase) => {
                     self.missing.push(database.clone());
                 }
                 Err(error) => return Err(error.into()),
             }
         }
         for database in fallbacks {
-            if self.entrance.is_none() && self.log_in(database).await.is_ok() {
-                self.entrance = Some((*database).into());
+            if self.login_database.is_none() && self.log_in(database).await.is_ok() {
+                self.login_database = Some((*database).into());
             }
         }
         Ok(())
@@ -136,27 +138,30 @@ impl<'u> Account<'u> {
         // A file can have a password for each database.
         let url = self
             .database
-            .with_account(&self.server.with_place(database), &mut Vec::new());
-        Ok(self.database.run(Way::ToStore, &url, &[statement]).await?)
+            .with_account(&self.server.with_path(database), &mut Vec::new());
+        Ok(self
+            .database
+            .run(SessionRoute::ToStore, &url, &[statement])
+            .await?)
     }
 
     fn lacks_password(&self, error: &ClientError) -> bool {
-        let is_denied =
-            matches!(error, ClientError::Login { .. }) || error.rejection() == Some(Rejection::Forbidden);
+        let is_denied = matches!(error, ClientError::Login { .. })
+            || error.rejection() == Some(StoreErrorKind::Forbidden);
         is_denied && self.password.is_none()
     }
 
     /// The first column of a result. It is empty if `init` can't log in.
-    pub async fn ask(&self, question: &str) -> io::Result<Vec<String>> {
-        match &self.entrance {
-            Some(database) => Ok(self.run(database, question).await?),
+    pub async fn query(&self, query: &str) -> io::Result<Vec<String>> {
+        match &self.login_database {
+            Some(database) => Ok(self.run(database, query).await?),
             None => Ok(Vec::new()),
         }
     }
 
     /// `id` is that of the server that has answered, so it says nothing about a URL's other hosts.
-    pub fn target<'t>(&'t self, id: Option<&'t str>) -> Target<'t> {
-        Target::server(
+    pub fn target<'t>(&'t self, id: Option<&'t str>) -> RuleTarget<'t> {
+        RuleTarget::server(
             &self.server,
             id.filter(|_| self.server.for_each_host().len() == 1),
         )
@@ -165,7 +170,7 @@ impl<'u> Account<'u> {
     /// To find the primary among several servers, the gate logs in to `database` by itself. `gate_user` has the keys for that.
     pub fn upstream(
         &self,
-        draft: &mut Draft,
+        draft: &mut ConfigDraft,
         listener: &str,
         database: &str,
         gate_user: Option<Yaml>,
@@ -179,14 +184,14 @@ impl<'u> Account<'u> {
         let file = self
             .password
             .as_ref()
-            .map(|password| draft.secret(&format!("{listener}-password"), password));
+            .map(|password| draft.add_secret(&format!("{listener}-password"), password));
         Ok(keys.and(yaml! { username: &*self.user, password_file: file.transpose()? }))
     }
 
     /// The rules for the databases of its URLs. The one in the resource's name needs none beside a rule for all databases.
-    pub fn named_rules(&self, draft: &mut Draft, fence: &Yaml, resource: Option<&str>) -> Vec<Yaml> {
+    pub fn named_rules(&self, draft: &mut ConfigDraft, fence: &Yaml, resource: Option<&str>) -> Vec<Yaml> {
         // The rules of a service don't have that name.
-        let resource = resource.filter(|_| draft.wishes.guards.is_empty());
+        let resource = resource.filter(|_| draft.options.guards.is_empty());
         let in_resource = resource.and_then(|name| Some(name.split_once('/')?.1));
         let named = self
             .databases
@@ -198,46 +203,46 @@ impl<'u> Account<'u> {
     }
 
     /// The start of a rule for this account.
-    pub fn rule(&self, draft: &mut Draft, name: &str, database: Option<&str>) -> Yaml {
-        yaml! { name: draft.unique(name), match: yaml! { user: &*self.user, database: database } }
+    pub fn rule(&self, draft: &mut ConfigDraft, name: &str, database: Option<&str>) -> Yaml {
+        yaml! { name: draft.unique_name(name), match: yaml! { user: &*self.user, database: database } }
     }
 
     /// The rule that keeps this account out of these databases, if there are any.
-    pub fn denying_rule(&self, draft: &mut Draft, databases: &[String]) -> Option<Yaml> {
+    pub fn denying_rule(&self, draft: &mut ConfigDraft, databases: &[String]) -> Option<Yaml> {
         let database = match databases {
             [] => return None,
             [one] => Yaml::from(&**one),
             several => several.to_vec().into(),
         };
         let logins = yaml! { user: &*self.user, database: database };
-        Some(yaml! { name: draft.unique("closed"), match: logins, action: "deny" })
+        Some(yaml! { name: draft.unique_name("closed"), match: logins, action: "deny" })
     }
 
     /// `listener` is its name and its address. `product` is `None` if `init` can't log in.
-    pub fn add_steps(&self, draft: &mut Draft, (name, listener): (&str, &str), product: Option<&str>) {
-        let Account { user, server, .. } = self;
+    pub fn add_steps(&self, draft: &mut ConfigDraft, (name, listener): (&str, &str), product: Option<&str>) {
+        let SqlAccount { user, server, .. } = self;
         for (url, database) in self.urls.iter().zip(&self.databases) {
-            let via = draft.via("DATABASE_URL", url, listener, user);
+            let via = draft.add_via("DATABASE_URL", url, listener, user);
             draft.steps.stores.push(url.for_job(user, database));
             // A database that doesn't exist yet is tried in another one.
             let is_missing = self.missing.contains(database);
             if is_missing {
-                draft.steps.note(format!(
+                draft.steps.add_note(format!(
                     "{}: the database {database} doesn't exist yet.",
                     server.address()
                 ));
             }
             let tried = self
-                .entrance
+                .login_database
                 .as_ref()
-                .map(|entrance| if is_missing { entrance } else { database });
-            draft.ways.extend(tried.map(|tried| {
+                .map(|login_database| if is_missing { login_database } else { database });
+            draft.trial_reads.extend(tried.map(|tried| {
                 draft::TrialRead {
                     listener: name.into(),
                     via,
                     store: self
                         .database
-                        .with_account(&server.with_place(tried), &mut Vec::new()),
+                        .with_account(&server.with_path(tried), &mut Vec::new()),
                     host: None,
                 }
             }));
@@ -261,7 +266,7 @@ impl<'u> Account<'u> {
     }
 
     /// Adds a lock-down that closes the whole server to other hosts.
-    pub async fn lock_down_network(&self, draft: &mut Draft) -> io::Result<()> {
+    pub async fn lock_down_network(&self, draft: &mut ConfigDraft) -> io::Result<()> {
         let step = Firewall::of(&self.server).close_from_here(&self.server).await?;
         draft.lock_down_by_address(step);
         draft.steps.closes_server = true;
@@ -269,14 +274,14 @@ impl<'u> Account<'u> {
     }
 
     /// The first store with a place for the lock gets it.
-    pub fn offer_lock(
+    pub fn suggest_lock(
         &self,
-        draft: &mut Draft,
+        draft: &mut ConfigDraft,
         (user, database): (&str, &str),
         client: &str,
         statements: &str,
     ) {
-        draft.steps.lock.get_or_insert(LockStep {
+        draft.steps.lock.get_or_insert(LockSuggestion {
             url: self.urls[0].for_job(user, database),
             preparation: format!(
                 "Give the lock its own database. In {client}, as the administrator of {}:\n    {statements}",

@@ -1,31 +1,36 @@
 //! What PostgreSQL and MySQL share: the job's accounts in a draft, and the scratch table.
 
 mod account;
-mod in_file;
-mod neighbours;
+mod existing_jobs;
+mod listener_urls;
 mod table;
 mod transaction;
 
 use async_trait::async_trait;
 
-pub(super) use self::account::Account;
-pub(super) use self::in_file::urls_of;
-pub(super) use self::neighbours::Neighbours;
-pub(super) use self::table::Table;
-use super::{Answers, Store};
+pub(super) use self::account::SqlAccount;
+pub(super) use self::existing_jobs::ExistingJobs;
+pub(super) use self::listener_urls::urls_of;
+pub(super) use self::table::ScratchTable;
+use super::{StoreDriver, TrialResponses};
 use crate::clients::ClientError;
-use crate::endpoint::{Endpoint, Login, UrlError};
-use crate::hold::OwnPort;
-use crate::report::{Proof, Report};
+use crate::endpoint::{Endpoint, UrlError, UrlLogin};
+use crate::hold::InternalPort;
+use crate::report::{GateReport, ProofStatus};
 use crate::setup::draft;
-use crate::setup::guard::Product;
-use crate::setup::place::Gate;
+use crate::setup::guard::SqlProduct;
+use crate::setup::target::TargetGate;
 use crate::wire::report::PROOF;
 
 #[async_trait(?Send)]
-pub(super) trait Database: Store {
+pub(super) trait SqlDriver: StoreDriver {
     /// Logs in, runs the statements up to the first error, and ends the session. Returns the first value of each row.
-    async fn run(&self, way: Way<'_>, url: &Endpoint, statements: &[&str]) -> Result<Vec<String>, Failure>;
+    async fn run(
+        &self,
+        route: SessionRoute<'_>,
+        url: &Endpoint,
+        statements: &[&str],
+    ) -> Result<Vec<String>, SqlSessionError>;
 
     /// The text that gives these names their values in an open transaction. None of them needs an escape.
     fn set_for_transaction(&self, values: &[(&str, &str)]) -> String;
@@ -34,7 +39,7 @@ pub(super) trait Database: Store {
     fn name_of_token_list(&self) -> &'static str;
 
     /// Whose catalogue it has.
-    fn product(&self) -> Product;
+    fn product(&self) -> SqlProduct;
 
     /// What a user needs to end the sessions of others, in words.
     fn rights_for_proof(&self) -> &'static str;
@@ -48,46 +53,49 @@ pub(super) trait Database: Store {
 
 /// How a session reaches its URL.
 #[derive(Clone, Copy)]
-pub(super) enum Way<'w> {
+pub(super) enum SessionRoute<'w> {
     ToStore,
     /// The port makes the TLS that the URL asks for. A gate answers the question in the login's error.
     Through {
-        port: &'w OwnPort,
-        question: Option<&'w str>,
+        port: &'w InternalPort,
+        query: Option<&'w str>,
     },
 }
 
 /// Where a session has failed.
-pub(super) enum Failure {
+pub(super) enum SqlSessionError {
     Login(ClientError),
     Statement(ClientError),
 }
 
-impl From<Failure> for ClientError {
-    fn from(failure: Failure) -> ClientError {
+impl From<SqlSessionError> for ClientError {
+    fn from(failure: SqlSessionError) -> ClientError {
         match failure {
-            Failure::Login(error) | Failure::Statement(error) => error,
+            SqlSessionError::Login(error) | SqlSessionError::Statement(error) => error,
         }
     }
 }
 
 /// The login of a URL that must name a database.
-pub(super) fn login_of(url: &Endpoint) -> Result<Login, UrlError> {
+pub(super) fn login_of(url: &Endpoint) -> Result<UrlLogin, UrlError> {
     match url.login() {
-        Login { place, .. } if place.is_empty() => Err(UrlError::NoDatabase(url.family().into())),
-        Login { user: None, .. } => Err(UrlError::NoUser(url.family().into())),
+        UrlLogin { path: place, .. } if place.is_empty() => Err(UrlError::NoDatabase(url.family().into())),
+        UrlLogin { user: None, .. } => Err(UrlError::NoUser(url.family().into())),
         login => Ok(login),
     }
 }
 
-pub(super) async fn proof(database: &dyn Database, gate: &Gate) -> Result<Option<Proof>, ClientError> {
-    let way = Way::Through {
+pub(super) async fn proof(
+    database: &dyn SqlDriver,
+    gate: &TargetGate,
+) -> Result<Option<ProofStatus>, ClientError> {
+    let route = SessionRoute::Through {
         port: &gate.port(None)?,
-        question: Some(PROOF),
+        query: Some(PROOF),
     };
-    match database.run(way, &gate.url, &["SELECT 1"]).await {
-        Err(Failure::Login(ClientError::Rejected { message, .. }))
-            if let Some(report) = Report::read(&message) =>
+    match database.run(route, &gate.url, &["SELECT 1"]).await {
+        Err(SqlSessionError::Login(ClientError::Rejected { message, .. }))
+            if let Some(report) = GateReport::read(&message) =>
         {
             Ok(report.proof)
         }
@@ -96,24 +104,24 @@ pub(super) async fn proof(database: &dyn Database, gate: &Gate) -> Result<Option
     }
 }
 
-/// `question` gives one value that tells accounts and databases apart. Of several servers, the gate chooses one.
-pub(super) async fn read_both_ways(
-    database: &dyn Database,
-    way: &draft::TrialRead,
-    port: &OwnPort,
-    question: &str,
-) -> Result<Answers, ClientError> {
+/// `query` gives one value that tells accounts and databases apart. Of several servers, the gate chooses one.
+pub(super) async fn read_direct_and_via_gate(
+    database: &dyn SqlDriver,
+    route: &draft::TrialRead,
+    port: &InternalPort,
+    query: &str,
+) -> Result<TrialResponses, ClientError> {
     let mut direct = Vec::new();
-    for server in way.store.for_each_host() {
+    for server in route.store.for_each_host() {
         direct.extend(
             database
-                .run(Way::ToStore, &server, &[question])
+                .run(SessionRoute::ToStore, &server, &[query])
                 .await
                 .into_iter()
                 .flatten(),
         );
     }
-    let through = Way::Through { port, question: None };
-    let through = database.run(through, &way.store, &[question]).await?.concat();
-    Ok(Answers { direct, through })
+    let through = SessionRoute::Through { port, query: None };
+    let through = database.run(through, &route.store, &[query]).await?.concat();
+    Ok(TrialResponses { direct, through })
 }

@@ -2,31 +2,31 @@
 
 use std::io;
 
-use super::Database;
+use super::SqlDriver;
 use crate::decide::rules::BY_LOCK;
-use crate::hold::Token;
+use crate::hold::HolderTokens;
 use crate::report::PerTransaction;
-use crate::setup::place::Place;
+use crate::setup::target::VerifyTarget;
 
 /// The statement that follows `BEGIN`.
-pub(super) fn presentation(
-    database: &dyn Database,
-    place: &Place,
+pub(super) fn token_statement(
+    database: &dyn SqlDriver,
+    target: &VerifyTarget,
     wanted: &PerTransaction,
-    token: &Token,
+    token: &HolderTokens,
 ) -> io::Result<String> {
-    let own = &*place.own_resource;
+    let own = &*target.own_resource;
     let mut values: Vec<_> = wanted.resource_names.iter().map(|name| (&**name, own)).collect();
     let number = match token.list() {
         // Only the gate knows which of several locks guards a resource of the user.
-        Some(list) if place.resources().iter().any(|resource| resource.name != own) => {
+        Some(list) if target.resources().iter().any(|resource| resource.name != own) => {
             values.push((database.name_of_token_list(), list));
             BY_LOCK
         }
         Some(_) | None => &token.first.to_string(),
     };
     values.extend(wanted.token_names.iter().map(|name| (&**name, number)));
-    let is_plain = |sign: char| sign.is_ascii_alphanumeric() || "_.".contains(sign);
+    let is_plain = |character: char| character.is_ascii_alphanumeric() || "_.".contains(character);
     match values.iter().find(|(name, _)| !name.chars().all(is_plain)) {
         Some((name, _)) => Err(io::Error::other(format!(
             "verify can't set {name:?}; use only letters, digits, _ and . in the rule's names"

@@ -5,83 +5,99 @@ use std::io::{self, ErrorKind};
 use async_trait::async_trait;
 
 use super::firewall::Firewall;
-use super::{Answers, Created, Data, Profile, Reception, Scratch, Store, Stranger};
+use super::{
+    AnonymousAccess, AnonymousClient, DataModel, FirstWrite, ScratchObject, StoreDriver, StoreProfile,
+    TrialResponses,
+};
 use crate::clients::ClientError;
 use crate::endpoint::Endpoint;
-use crate::hold::{OwnPort, Token};
-use crate::report::Refusal;
-use crate::setup::draft::existing::Listener;
-use crate::setup::draft::{Draft, TrialRead};
-use crate::setup::place::{Gate, Place};
-use crate::setup::probe::{Probe, Verdict};
-use crate::setup::stores::request::Request;
-use crate::setup::stores::step::Step;
-use crate::wire::destination::Answer;
+use crate::hold::{HolderTokens, InternalPort};
+use crate::report::GateRefusal;
+use crate::setup::draft::existing::ExistingListener;
+use crate::setup::draft::{ConfigDraft, TrialRead};
+use crate::setup::probe::{BypassProbe, BypassVerdict};
+use crate::setup::stores::lock_down_options::LockDownOptions;
+use crate::setup::stores::step::LockDownStep;
+use crate::setup::target::{TargetGate, VerifyTarget};
+use crate::wire::destination::PrefaceResponse;
 
-pub(super) struct Tcp;
+pub(super) struct TcpStore;
 
-struct Claim<'p>(&'p Place);
+struct TcpScratch<'p>(&'p VerifyTarget);
 
 #[async_trait(?Send)]
-impl Store for Tcp {
-    fn profile(&self) -> Profile {
-        Profile {
-            data: Data::Unknown,
+impl StoreDriver for TcpStore {
+    fn profile(&self) -> StoreProfile {
+        StoreProfile {
+            data: DataModel::Unknown,
             tolerates_bare_connection: true,
         }
     }
 
-    async fn draft(&self, _: &mut Draft, _: &[&Endpoint]) -> io::Result<()> {
-        Err(lacks("place to inspect").into())
+    async fn draft(&self, _: &mut ConfigDraft, _: &[&Endpoint]) -> io::Result<()> {
+        Err(unsupported("place to inspect").into())
     }
 
-    async fn lock_down(&self, _: &Listener, url: &Endpoint, request: &Request) -> io::Result<Step> {
-        Firewall::of(url).step(url, request).await
+    async fn lock_down(
+        &self,
+        _: &ExistingListener,
+        url: &Endpoint,
+        options: &LockDownOptions,
+    ) -> io::Result<LockDownStep> {
+        Firewall::of(url).step(url, options).await
     }
 
-    async fn read_both_ways(&self, _: &TrialRead, _: &OwnPort) -> Result<Answers, ClientError> {
-        Err(lacks("data to read"))
+    async fn read_direct_and_via_gate(
+        &self,
+        _: &TrialRead,
+        _: &InternalPort,
+    ) -> Result<TrialResponses, ClientError> {
+        Err(unsupported("data to read"))
     }
 
-    async fn write_directly(&self, _: &Probe<'_>) -> Result<Verdict, ClientError> {
-        Ok(Verdict::Open(
+    async fn write_directly(&self, _: &BypassProbe<'_>) -> Result<BypassVerdict, ClientError> {
+        Ok(BypassVerdict::Open(
             "the port accepts connections from this host. Nothing was sent".into(),
         ))
     }
 
-    fn scratch<'p>(&self, place: &'p Place) -> Box<dyn Scratch + 'p> {
-        Box::new(Claim(place))
+    fn scratch<'p>(&self, target: &'p VerifyTarget) -> Box<dyn ScratchObject + 'p> {
+        Box::new(TcpScratch(target))
     }
 
-    async fn receive(&self, _: Stranger<'_>, _: &Endpoint) -> Result<Reception, ClientError> {
-        Err(lacks("login"))
+    async fn try_anonymous(
+        &self,
+        _: AnonymousClient<'_>,
+        _: &Endpoint,
+    ) -> Result<AnonymousAccess, ClientError> {
+        Err(unsupported("login"))
     }
 }
 
 #[async_trait(?Send)]
-impl Scratch for Claim<'_> {
-    async fn create(&mut self, token: &Token) -> Result<Created, ClientError> {
+impl ScratchObject for TcpScratch<'_> {
+    async fn create(&mut self, token: &HolderTokens) -> Result<FirstWrite, ClientError> {
         self.change(&self.0.gates[0], token).await?;
-        Ok(Created::Nothing("No payload was sent"))
+        Ok(FirstWrite::Nothing("No payload was sent"))
     }
 
-    async fn change(&mut self, gate: &Gate, token: &Token) -> Result<(), ClientError> {
+    async fn change(&mut self, gate: &TargetGate, token: &HolderTokens) -> Result<(), ClientError> {
         match token.claim_over_tcp(&gate.url).await? {
-            Answer::Refused(why) => Err(ClientError::Refused(Refusal::read(&why))),
-            Answer::Connected | Answer::Elsewhere | Answer::Observed => Ok(()),
+            PrefaceResponse::Refused(why) => Err(ClientError::Refused(GateRefusal::read(&why))),
+            PrefaceResponse::Connected | PrefaceResponse::Elsewhere | PrefaceResponse::Observed => Ok(()),
         }
     }
 
-    async fn is_unchanged(&mut self, _: &Token) -> Result<bool, ClientError> {
-        Err(lacks("data to read"))
+    async fn is_unchanged(&mut self, _: &HolderTokens) -> Result<bool, ClientError> {
+        Err(unsupported("data to read"))
     }
 
-    async fn remove(&mut self, _: &Token) -> Result<(), ClientError> {
+    async fn remove(&mut self, _: &HolderTokens) -> Result<(), ClientError> {
         Ok(())
     }
 }
 
-fn lacks(what: &str) -> ClientError {
+fn unsupported(what: &str) -> ClientError {
     ClientError::Unreachable(io::Error::new(
         ErrorKind::Unsupported,
         format!("plain TCP has no {what}"),

@@ -3,8 +3,8 @@
 
 use std::borrow::Cow;
 
-use super::{BodyError, BodyReader, Piece, State, TRAILERS_MAX, check_trailers};
-use crate::wire::http1::Framing;
+use super::{BodyFramingError, BodyPiece, BodyReader, BodyReaderState, TRAILERS_MAX, check_trailers};
+use crate::wire::http1::BodyFraming;
 use crate::wire::http1::loose_lines::{is_folded, lines, split_at_colon, without_blanks, write_field};
 
 /// Whether a reader takes defects that have only one reading.
@@ -18,7 +18,7 @@ pub(super) enum Leniency {
 
 impl BodyReader {
     /// A reader for the body of a store's answer. Its trailers must pass [`BodyReader::plain_trailers`].
-    pub(crate) fn lenient(framing: Framing, trailer_bytes_max: usize) -> BodyReader {
+    pub(crate) fn lenient(framing: BodyFraming, trailer_bytes_max: usize) -> BodyReader {
         BodyReader {
             leniency: Leniency::Allowed,
             ..BodyReader::new(framing, trailer_bytes_max)
@@ -31,7 +31,7 @@ impl BodyReader {
         self.leniency == Leniency::Used
     }
 
-    /// The trailers of [`Piece::End`] as a client may get them.
+    /// The trailers of [`BodyPiece::End`] as a client may get them.
     #[inline]
     pub(crate) fn plain_trailers<'t>(&self, trailers: &'t [u8]) -> Cow<'t, [u8]> {
         match self.had_defect() {
@@ -42,27 +42,36 @@ impl BodyReader {
 
     /// The state after a byte between payloads, for which the strict reader has given `error`.
     #[cold]
-    pub(super) fn odd_framing_byte(&mut self, byte: u8, error: BodyError) -> Result<State, BodyError> {
+    pub(super) fn odd_framing_byte(
+        &mut self,
+        byte: u8,
+        error: BodyFramingError,
+    ) -> Result<BodyReaderState, BodyFramingError> {
         self.allow(error)?;
         match (self.state, byte) {
-            (State::Size { digits: 0, .. }, _) => Err(error),
-            (State::Size { size, .. } | State::Blanks { size } | State::Extension { size, .. }, b'\n') => {
-                Ok(State::after_size_line(size))
+            (BodyReaderState::Size { digits: 0, .. }, _) => Err(error),
+            (
+                BodyReaderState::Size { size, .. }
+                | BodyReaderState::Blanks { size }
+                | BodyReaderState::Extension { size, .. },
+                b'\n',
+            ) => Ok(BodyReaderState::after_size_line(size)),
+            (BodyReaderState::Size { size, .. } | BodyReaderState::Blanks { size }, b' ' | b'\t') => {
+                Ok(BodyReaderState::Blanks { size })
             }
-            (State::Size { size, .. } | State::Blanks { size }, b' ' | b'\t') => Ok(State::Blanks { size }),
-            (State::Blanks { size }, b'\r') => Ok(State::SizeLf { size }),
-            (State::Size { size, .. } | State::Blanks { size }, b';')
-            | (State::Extension { size, .. }, _) => {
+            (BodyReaderState::Blanks { size }, b'\r') => Ok(BodyReaderState::SizeLf { size }),
+            (BodyReaderState::Size { size, .. } | BodyReaderState::Blanks { size }, b';')
+            | (BodyReaderState::Extension { size, .. }, _) => {
                 // Extensions are dropped as they come, so a long one takes no memory.
                 self.extension_bytes = 0;
-                Ok(State::Extension { size, bytes: 0 })
+                Ok(BodyReaderState::Extension { size, bytes: 0 })
             }
             // Zeros before a size don't count as its digits.
-            (State::Size { size, .. }, _) => {
-                self.state = State::Size { digits: 1, size };
+            (BodyReaderState::Size { size, .. }, _) => {
+                self.state = BodyReaderState::Size { digits: 1, size };
                 self.framing_byte(byte)
             }
-            (State::PayloadCr, b'\n') => Ok(State::Size { digits: 0, size: 0 }),
+            (BodyReaderState::PayloadCr, b'\n') => Ok(BodyReaderState::Size { digits: 0, size: 0 }),
             _ => Err(error),
         }
     }
@@ -73,21 +82,21 @@ impl BodyReader {
         &mut self,
         section: &[u8],
         at: usize,
-        error: BodyError,
-    ) -> Result<Piece, BodyError> {
+        error: BodyFramingError,
+    ) -> Result<BodyPiece, BodyFramingError> {
         self.allow(error)?;
         if !can_repair_trailers(section) {
-            return Err(BodyError::Trailer("a line that is no field"));
+            return Err(BodyFramingError::Trailer("a line that is no field"));
         }
-        self.state = State::Done;
+        self.state = BodyReaderState::Done;
         let end = at + section.len();
-        Ok(Piece::End {
+        Ok(BodyPiece::End {
             consumed: end,
             trailers: at..end,
         })
     }
 
-    fn allow(&mut self, error: BodyError) -> Result<(), BodyError> {
+    fn allow(&mut self, error: BodyFramingError) -> Result<(), BodyFramingError> {
         if self.leniency == Leniency::Forbidden {
             return Err(error);
         }

@@ -1,6 +1,8 @@
 //! Bodies: strict chunks, trailers, and the same result however the bytes come in.
 
-use super::super::{BodyError, BodyReader, Framing, Piece, trailer_fields, write_chunk, write_last_chunk};
+use super::super::{
+    BodyFraming, BodyFramingError, BodyPiece, BodyReader, trailer_fields, write_chunk, write_last_chunk,
+};
 use super::{Body, read_body};
 
 #[test]
@@ -27,12 +29,12 @@ fn good_chunks_are_read_whole_and_byte_by_byte() {
             taken: raw.len(),
         };
         for step in [1, 2, 3, longer.len()] {
-            let got = read_body(Framing::Chunked, longer.as_bytes(), step);
+            let got = read_body(BodyFraming::Chunked, longer.as_bytes(), step);
             assert_eq!(got, Ok(Some(want.clone())), "{raw:?} by {step}");
         }
         for end in 0..raw.len() {
             assert_eq!(
-                read_body(Framing::Chunked, &raw.as_bytes()[..end], 1),
+                read_body(BodyFraming::Chunked, &raw.as_bytes()[..end], 1),
                 Ok(None),
                 "{raw:?} cut at {end}"
             );
@@ -75,8 +77,8 @@ fn malformed_chunks_are_refused() {
         &many,
     ] {
         for step in [1, raw.len()] {
-            let got = read_body(Framing::Chunked, raw.as_bytes(), step);
-            assert!(matches!(got, Err(BodyError::Chunk(_))), "{raw:?}: {got:?}");
+            let got = read_body(BodyFraming::Chunked, raw.as_bytes(), step);
+            assert!(matches!(got, Err(BodyFramingError::Chunk(_))), "{raw:?}: {got:?}");
         }
     }
 }
@@ -111,8 +113,11 @@ fn trailers_that_frame_route_or_authenticate_are_refused() {
     ] {
         let raw = format!("0\r\n{lines}\r\n");
         for step in [1, raw.len()] {
-            let got = read_body(Framing::Chunked, raw.as_bytes(), step);
-            assert!(matches!(got, Err(BodyError::Trailer(_))), "{raw:?}: {got:?}");
+            let got = read_body(BodyFraming::Chunked, raw.as_bytes(), step);
+            assert!(
+                matches!(got, Err(BodyFramingError::Trailer(_))),
+                "{raw:?}: {got:?}"
+            );
         }
     }
 }
@@ -126,8 +131,11 @@ fn a_framing_field_with_another_sign_in_its_name_is_no_trailer() {
         "CONTENT~LENGTH",
     ] {
         let raw = format!("0\r\n{name}: 3\r\n\r\n");
-        let got = read_body(Framing::Chunked, raw.as_bytes(), raw.len());
-        assert!(matches!(got, Err(BodyError::Trailer(_))), "{raw:?}: {got:?}");
+        let got = read_body(BodyFraming::Chunked, raw.as_bytes(), raw.len());
+        assert!(
+            matches!(got, Err(BodyFramingError::Trailer(_))),
+            "{raw:?}: {got:?}"
+        );
     }
 }
 
@@ -139,8 +147,8 @@ fn a_trailer_section_is_bounded() {
         format!("0\r\nA: {}", "a".repeat(5000)),
     ] {
         for step in [1, raw.len()] {
-            let got = read_body(Framing::Chunked, raw.as_bytes(), step);
-            assert_eq!(got, Err(BodyError::TrailersTooLong));
+            let got = read_body(BodyFraming::Chunked, raw.as_bytes(), step);
+            assert_eq!(got, Err(BodyFramingError::TrailersTooLong));
         }
     }
 }
@@ -155,30 +163,32 @@ fn trailer_fields_can_be_looked_at() {
 
 #[test]
 fn a_length_takes_so_many_bytes_and_no_more() {
-    let body = read_body(Framing::Length(5), b"helloGET", 2).unwrap().unwrap();
+    let body = read_body(BodyFraming::Length(5), b"helloGET", 2)
+        .unwrap()
+        .unwrap();
     assert_eq!((body.payload.as_slice(), body.taken), (b"hello".as_slice(), 5));
-    assert_eq!(read_body(Framing::Length(6), b"hello", 2), Ok(None));
-    for framing in [Framing::Length(0), Framing::None] {
+    assert_eq!(read_body(BodyFraming::Length(6), b"hello", 2), Ok(None));
+    for framing in [BodyFraming::Length(0), BodyFraming::None] {
         assert_eq!(read_body(framing, b"GET", 3).unwrap().unwrap().taken, 0);
     }
-    let mut reader = BodyReader::new(Framing::Length(5), 0);
+    let mut reader = BodyReader::new(BodyFraming::Length(5), 0);
     assert_eq!(reader.remaining(), Some(5));
-    assert_eq!(reader.next(b"hel"), Ok(Piece::Data { skip: 0, len: 3 }));
+    assert_eq!(reader.next(b"hel"), Ok(BodyPiece::Data { skip: 0, len: 3 }));
     assert_eq!(
         (reader.remaining(), reader.finish()),
-        (Some(2), Err(BodyError::BrokenOff))
+        (Some(2), Err(BodyFramingError::BrokenOff))
     );
 }
 
 #[test]
 fn only_a_body_that_ends_by_closing_may_end_so() {
-    let mut reader = BodyReader::new(Framing::UntilClose, 0);
-    assert_eq!(reader.next(b"abc"), Ok(Piece::Data { skip: 0, len: 3 }));
-    assert_eq!(reader.next(b""), Ok(Piece::NeedMore { skip: 0 }));
+    let mut reader = BodyReader::new(BodyFraming::UntilClose, 0);
+    assert_eq!(reader.next(b"abc"), Ok(BodyPiece::Data { skip: 0, len: 3 }));
+    assert_eq!(reader.next(b""), Ok(BodyPiece::NeedMore { skip: 0 }));
     assert_eq!((reader.finish(), reader.is_done()), (Ok(()), true));
-    let mut reader = BodyReader::new(Framing::Chunked, 0);
-    assert_eq!(reader.next(b"3\r\nab"), Ok(Piece::Data { skip: 3, len: 2 }));
-    assert_eq!(reader.finish(), Err(BodyError::BrokenOff));
+    let mut reader = BodyReader::new(BodyFraming::Chunked, 0);
+    assert_eq!(reader.next(b"3\r\nab"), Ok(BodyPiece::Data { skip: 3, len: 2 }));
+    assert_eq!(reader.finish(), Err(BodyFramingError::BrokenOff));
 }
 
 #[test]
@@ -189,7 +199,7 @@ fn what_is_written_in_chunks_is_read_back() {
         write_chunk(&mut out, &payload);
         assert!(out.starts_with(format!("{len:x}\r\nx").as_bytes()));
         write_last_chunk(&mut out, b"A: 1\r\n");
-        let body = read_body(Framing::Chunked, &out, 1000).unwrap().unwrap();
+        let body = read_body(BodyFraming::Chunked, &out, 1000).unwrap().unwrap();
         assert_eq!(
             (body.payload, body.trailers.as_slice()),
             (payload, b"A: 1\r\n".as_slice())

@@ -7,7 +7,8 @@ mod requests;
 mod responses;
 
 use super::{
-    BodyError, BodyReader, Framing, HeaderStorage, Piece, RequestHead, find_head_end, parse_request,
+    BodyFraming, BodyFramingError, BodyPiece, BodyReader, HeaderStorage, RequestHead, find_head_end,
+    parse_request,
 };
 
 /// What is to be known of a request, owned.
@@ -15,7 +16,7 @@ use super::{
 struct Reading {
     method: String,
     target: String,
-    framing: Framing,
+    framing: BodyFraming,
     host: String,
     expect_continue: bool,
     fields: Vec<(String, Vec<u8>)>,
@@ -67,24 +68,24 @@ struct Body {
 }
 
 /// Reads a body that comes `step` bytes at a time. `Ok(None)`: it is not over.
-fn read_body(framing: Framing, raw: &[u8], step: usize) -> Result<Option<Body>, BodyError> {
+fn read_body(framing: BodyFraming, raw: &[u8], step: usize) -> Result<Option<Body>, BodyFramingError> {
     let mut reader = BodyReader::new(framing, 4096);
     let (mut payload, mut start, mut end) = (Vec::new(), 0, 0);
     loop {
         match reader.next(&raw[start..end])? {
-            Piece::Data { skip, len } => {
+            BodyPiece::Data { skip, len } => {
                 assert!(len > 0);
                 payload.extend_from_slice(&raw[start + skip..start + skip + len]);
                 start += skip + len;
             }
-            Piece::NeedMore { skip } => {
+            BodyPiece::NeedMore { skip } => {
                 start += skip;
                 if end == raw.len() {
                     return Ok(None);
                 }
                 end = (end + step).min(raw.len());
             }
-            Piece::End { consumed, trailers } => {
+            BodyPiece::End { consumed, trailers } => {
                 assert!(reader.is_done());
                 return Ok(Some(Body {
                     payload,

@@ -2,9 +2,9 @@
 //! in which it goes on. A seed that finds something becomes a named test.
 
 use super::super::{
-    BodyError, BodyReader, Framing, HeaderStorage, Piece, ResponseOptions, Version, check_trailers,
-    find_head_end, parse_request, parse_response, repair_response_head, write_chunk, write_last_chunk,
-    write_request_head, write_response_head,
+    BodyFraming, BodyFramingError, BodyPiece, BodyReader, HeaderStorage, HttpVersion, ResponseOptions,
+    check_trailers, find_head_end, parse_request, parse_response, repair_response_head, write_chunk,
+    write_last_chunk, write_request_head, write_response_head,
 };
 use super::{Body, head_end, read_body, reading, verdict};
 
@@ -93,7 +93,7 @@ fn a_mutated_request_is_refused_or_goes_on_with_the_same_reading() {
         let mut want = reading(&head);
         let mut index = 0u16..;
         want.fields
-            .retain(|_| !head.found.dropped.contains(&index.next().unwrap()));
+            .retain(|_| !head.hop_fields.dropped.contains(&index.next().unwrap()));
         if head.host.is_empty() {
             want.host = "localhost".into();
             want.fields.insert(0, ("Host".into(), b"localhost".into()));
@@ -134,14 +134,14 @@ fn assert_one_framing(out: &[u8]) {
 
 #[test]
 fn a_mutated_answer_is_lost_or_goes_on_with_the_same_reading() {
-    let answers: [&[u8]; 2] = [
+    let responses: [&[u8]; 2] = [
         b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\nConnection: close, x-a\r\nX-A: b\r\nETag: \"x\"\r\n\r\n",
         b"HTTP/1.1 201 Created\r\nTransfer-Encoding: chunked\r\nKeep-Alive: 1\r\nServer: s\r\n\r\n",
     ];
     let mut noise = Noise(0x2545_f491_4f6c_dd1d);
     let mut taken = 0;
     for round in 0..10_000 {
-        let mut raw = answers[round % 2].to_vec();
+        let mut raw = responses[round % 2].to_vec();
         noise.mutate(&mut raw, PIECES);
         let Some(end) = find_head_end(&raw, 0) else {
             continue;
@@ -154,9 +154,9 @@ fn a_mutated_answer_is_lost_or_goes_on_with_the_same_reading() {
             continue;
         }
         taken += 1;
-        for client in [Version::V11, Version::V10] {
+        for client in [HttpVersion::V11, HttpVersion::V10] {
             let body = head.framing_for(client);
-            let close = body == Framing::UntilClose;
+            let close = body == BodyFraming::UntilClose;
             let mut out = Vec::new();
             write_response_head(&mut out, &head, ResponseOptions { client, close, body });
             assert_eq!(find_head_end(&out, 0), Some(out.len()), "{raw:?}");
@@ -184,10 +184,10 @@ fn mutated_chunks_read_the_same_whole_and_in_pieces_and_written_again() {
     for round in 0..20_000 {
         let mut raw = bodies[round % 3].to_vec();
         noise.mutate(&mut raw, PIECES);
-        let whole = read_body(Framing::Chunked, &raw, raw.len().max(1));
+        let whole = read_body(BodyFraming::Chunked, &raw, raw.len().max(1));
         for step in [1, 1 + noise.below(7)] {
             assert_eq!(
-                read_body(Framing::Chunked, &raw, step),
+                read_body(BodyFraming::Chunked, &raw, step),
                 whole,
                 "{raw:?} by {step}"
             );
@@ -195,7 +195,7 @@ fn mutated_chunks_read_the_same_whole_and_in_pieces_and_written_again() {
         let Ok(Some(body)) = whole else { continue };
         taken += 1;
         let out = write_again(&body);
-        let again = read_body(Framing::Chunked, &out, 3).unwrap().unwrap();
+        let again = read_body(BodyFraming::Chunked, &out, 3).unwrap().unwrap();
         assert_eq!(
             (again.payload, again.trailers),
             (body.payload, body.trailers),
@@ -208,7 +208,7 @@ fn mutated_chunks_read_the_same_whole_and_in_pieces_and_written_again() {
 
 #[test]
 fn a_repair_changes_no_reading_of_the_strict_reader() {
-    let answers: [&[u8]; 2] = [
+    let responses: [&[u8]; 2] = [
         b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\nConnection: x\r\nX: 1\r\n\r\n",
         b"HTTP/1.0  200\nContent-Length: 5, 5\nTransfer-Encoding: chunked\nX: 1\n\n",
     ];
@@ -220,7 +220,7 @@ fn a_repair_changes_no_reading_of_the_strict_reader() {
     let mut noise = Noise(0x9e37_79b9_7f4a_7c15);
     let mut taken = 0;
     for round in 0..10_000 {
-        let mut raw = answers[round % 2].to_vec();
+        let mut raw = responses[round % 2].to_vec();
         noise.mutate(&mut raw, PIECES);
         raw.truncate(find_head_end(&raw, 0).unwrap_or(0));
         let repaired = repair_response_head(&raw).ok().and_then(|head| read(&head));
@@ -243,7 +243,7 @@ fn a_lenient_reader_reads_mutated_chunks_the_same_in_pieces_and_gives_plain_trai
         noise.mutate(&mut raw, PIECES);
         let whole = read_leniently(&raw, raw.len().max(1));
         assert_eq!(read_leniently(&raw, 1), whole, "{raw:?}");
-        if let Ok(Some(strict)) = read_body(Framing::Chunked, &raw, 1) {
+        if let Ok(Some(strict)) = read_body(BodyFraming::Chunked, &raw, 1) {
             assert_eq!(whole, Ok(Some([strict.payload, strict.trailers])), "{raw:?}");
         }
         if let Ok(Some([_, trailers])) = whole
@@ -261,21 +261,21 @@ fn a_lenient_reader_reads_mutated_chunks_the_same_in_pieces_and_gives_plain_trai
 }
 
 /// The payload and the trailers, if `step` bytes come at a time. `None` if the body is incomplete.
-fn read_leniently(raw: &[u8], step: usize) -> Result<Option<[Vec<u8>; 2]>, BodyError> {
-    let mut reader = BodyReader::lenient(Framing::Chunked, 1024);
+fn read_leniently(raw: &[u8], step: usize) -> Result<Option<[Vec<u8>; 2]>, BodyFramingError> {
+    let mut reader = BodyReader::lenient(BodyFraming::Chunked, 1024);
     let (mut payload, mut inbox) = (Vec::new(), Vec::new());
     let mut pieces = raw.chunks(step);
     loop {
         match reader.next(&inbox)? {
-            Piece::Data { skip, len } => payload.extend(inbox.drain(..skip + len).skip(skip)),
-            Piece::NeedMore { skip } => {
+            BodyPiece::Data { skip, len } => payload.extend(inbox.drain(..skip + len).skip(skip)),
+            BodyPiece::NeedMore { skip } => {
                 let Some(piece) = pieces.next() else {
                     return Ok(None);
                 };
                 inbox.drain(..skip);
                 inbox.extend_from_slice(piece);
             }
-            Piece::End { trailers, .. } => {
+            BodyPiece::End { trailers, .. } => {
                 return Ok(Some([
                     payload,
                     reader.plain_trailers(&inbox[trailers]).into_owned(),

@@ -1,6 +1,6 @@
 //! The request heads that the parser must take, and those that it must refuse.
 
-use super::super::Framing;
+use super::super::BodyFraming;
 
 /// A PUT with these lines between its Host and its end.
 pub(super) fn put(lines: &str) -> String {
@@ -8,26 +8,26 @@ pub(super) fn put(lines: &str) -> String {
 }
 
 /// Requests that are taken, with their target and framing.
-pub(super) fn good() -> Vec<(String, &'static str, Framing)> {
-    let none = Framing::None;
+pub(super) fn good() -> Vec<(String, &'static str, BodyFraming)> {
+    let none = BodyFraming::None;
     let mut cases = vec![
         (put(""), "/a", none),
-        (put("Content-Length: 0\r\n"), "/a", Framing::Length(0)),
-        (put("Content-Length: 5\r\n"), "/a", Framing::Length(5)),
-        (put("content-length:5\r\n"), "/a", Framing::Length(5)),
-        (put("Content-Length:  5\r\n"), "/a", Framing::Length(5)),
-        (put("Content-Length: \t5 \r\n"), "/a", Framing::Length(5)),
+        (put("Content-Length: 0\r\n"), "/a", BodyFraming::Length(0)),
+        (put("Content-Length: 5\r\n"), "/a", BodyFraming::Length(5)),
+        (put("content-length:5\r\n"), "/a", BodyFraming::Length(5)),
+        (put("Content-Length:  5\r\n"), "/a", BodyFraming::Length(5)),
+        (put("Content-Length: \t5 \r\n"), "/a", BodyFraming::Length(5)),
         (
             put("Content-Length: 9223372036854775807\r\n"),
             "/a",
-            Framing::Length(i64::MAX as u64),
+            BodyFraming::Length(i64::MAX as u64),
         ),
-        (put("Transfer-Encoding: chunked\r\n"), "/a", Framing::Chunked),
-        (put("transfer-encoding: CHUNKED\r\n"), "/a", Framing::Chunked),
+        (put("Transfer-Encoding: chunked\r\n"), "/a", BodyFraming::Chunked),
+        (put("transfer-encoding: CHUNKED\r\n"), "/a", BodyFraming::Chunked),
         (
             put("Transfer-Encoding: chunked\r\nTrailer: x\r\n"),
             "/a",
-            Framing::Chunked,
+            BodyFraming::Chunked,
         ),
         (put("Connection: close\r\n"), "/a", none),
         (
@@ -40,7 +40,7 @@ pub(super) fn good() -> Vec<(String, &'static str, Framing)> {
         (
             put("Expect: 100-continue\r\nContent-Length: 3\r\n"),
             "/a",
-            Framing::Length(3),
+            BodyFraming::Length(3),
         ),
         (put("Expect: 100-Continue\r\n"), "/a", none),
         (put("Upgrade: h2c\r\nHTTP2-Settings: AA\r\n"), "/a", none),
@@ -59,7 +59,7 @@ pub(super) fn good() -> Vec<(String, &'static str, Framing)> {
         (
             "PUT / HTTP/1.0\r\nHost: h\r\nContent-Length: 2\r\n\r\n".into(),
             "/",
-            Framing::Length(2),
+            BodyFraming::Length(2),
         ),
         (
             "GET / HTTP/1.0\r\nHost: h\r\nExpect: other\r\n\r\n".into(),

@@ -1,6 +1,8 @@
 //! Request heads: which are taken, which are refused and how, and what goes on to the backend.
 
-use super::super::{Forwarded, HeaderStorage, Version, find_head_end, parse_request, write_request_head};
+use super::super::{
+    ForwardedFields, HeaderStorage, HttpVersion, find_head_end, parse_request, write_request_head,
+};
 use super::request_tables::{good, put, refused};
 use super::{head_end, reading, verdict};
 
@@ -63,7 +65,7 @@ fn bytes_behind_the_head_are_not_part_of_it() {
     }
 }
 
-fn forward(raw: &str, forwarded: Option<&Forwarded<'_>>, pass_upgrade: bool) -> String {
+fn forward(raw: &str, forwarded: Option<&ForwardedFields<'_>>, pass_upgrade: bool) -> String {
     let mut storage = HeaderStorage::new();
     let head = parse_request(raw.as_bytes(), &mut storage).unwrap();
     let mut out = Vec::new();
@@ -106,8 +108,8 @@ fn every_good_request_goes_on_with_the_same_reading() {
         let mut want = reading(&head);
         let mut index = 0u16..;
         want.fields
-            .retain(|_| !head.found.dropped.contains(&index.next().unwrap()));
-        if head.found.restates_length {
+            .retain(|_| !head.hop_fields.dropped.contains(&index.next().unwrap()));
+        if head.hop_fields.restates_length {
             want.fields.push(("Content-Length".into(), b"5".to_vec()));
         }
         let again = verdict(forward(raw, None, false).as_bytes()).unwrap();
@@ -117,7 +119,7 @@ fn every_good_request_goes_on_with_the_same_reading() {
 
 #[test]
 fn forwarded_fields_are_added_behind_what_the_client_sent() {
-    let forwarded = Forwarded {
+    let forwarded = ForwardedFields {
         client_ip: "10.0.0.7",
         proto: "http",
         via: "1.1",
@@ -186,7 +188,7 @@ fn the_facts_about_the_connection_are_read() {
             head.connection_auth,
         )
     };
-    let (v10, v11) = (Version::V10, Version::V11);
+    let (v10, v11) = (HttpVersion::V10, HttpVersion::V11);
     assert_eq!(facts("1.1", ""), (v11, true, false, false));
     assert_eq!(facts("1.1", "Connection: CLOSE\r\n"), (v11, false, false, false));
     assert_eq!(

@@ -3,26 +3,26 @@
 
 use std::collections::BTreeMap;
 
-use crate::wire::Malformed;
-use crate::wire::conversation::{Activity, Conversation};
+use crate::wire::MalformedError;
+use crate::wire::conversation::{ServerActivity, SqlConversation};
 use crate::wire::postgres::PostgresConversation;
-use crate::wire::postgres::scanner::{Assignment, Way};
+use crate::wire::postgres::scanner::{AssignmentKind, SettingAssignment};
 
 /// These statements of one session, by their names.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PreparedStatements {
-    prepared: BTreeMap<Vec<u8>, Prepared>,
+    prepared: BTreeMap<Vec<u8>, PreparedAssignments>,
     /// The statements whose Parse may still fail, each with the numbers of errors and of parsed statements before it.
     unconfirmed: Vec<(Vec<u8>, u64, u64)>,
     /// The statements that a Parse or a Close has removed, while that message may still fail or be skipped.
-    removed: BTreeMap<Vec<u8>, Removed>,
+    removed: BTreeMap<Vec<u8>, RemovedStatement>,
 }
 
 /// A statement at the server that sets one of the gate's names, or may do so.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Prepared {
-    pub(super) assignments: Vec<Assignment>,
-    /// See `Finding::TakesName`.
+pub(super) struct PreparedAssignments {
+    pub(super) assignments: Vec<SettingAssignment>,
+    /// See `ScanFinding::TakesName`.
     pub(super) parameters: u64,
     /// It does nothing else, and the server surely has no other statement under its name.
     pub(super) only_assigns: bool,
@@ -32,19 +32,21 @@ pub(super) struct Prepared {
 
 /// A statement that the server keeps if the message which removes it fails.
 #[derive(Clone, Debug)]
-struct Removed {
-    prepared: Prepared,
+struct RemovedStatement {
+    prepared: PreparedAssignments,
     /// The number of errors before that message.
     errors: u64,
     /// A Sync has followed it. Until then, the server skips each Bind if the message has failed.
     is_synced: bool,
 }
 
-impl Prepared {
+impl PreparedAssignments {
     /// The server may have `other` under this name instead. Then no assignment can take effect for certain.
-    fn add_rival(&mut self, other: &Prepared) {
+    fn add_alternative(&mut self, other: &PreparedAssignments) {
         self.assignments.extend(other.assignments.iter().cloned());
-        self.assignments.iter_mut().for_each(Assignment::make_later);
+        self.assignments
+            .iter_mut()
+            .for_each(SettingAssignment::make_later);
         self.assignments.truncate(ASSIGNMENTS_MAX);
         (self.parameters, self.only_assigns) = (self.parameters | other.parameters, false);
     }
@@ -56,17 +58,19 @@ impl PreparedStatements {
     }
 
     /// What a Bind of this name may run.
-    pub(super) fn bound(&self, name: &[u8]) -> Option<Prepared> {
+    pub(super) fn bound(&self, name: &[u8]) -> Option<PreparedAssignments> {
         let mut prepared = self.prepared.get(name).cloned();
         if let Some(removed) = self.removed.get(name).filter(|removed| removed.is_synced) {
-            prepared.get_or_insert_default().add_rival(&removed.prepared);
+            prepared
+                .get_or_insert_default()
+                .add_alternative(&removed.prepared);
         }
         prepared
     }
 
     /// The start of a Parse was read. `only_assigns` says that its statement does nothing else. False if the
     /// statement is remembered as one that may do more.
-    pub(super) fn note_parse(
+    pub(super) fn record_parse(
         &mut self,
         name: &[u8],
         only_assigns: bool,
@@ -83,7 +87,7 @@ impl PreparedStatements {
         prepared.only_assigns
     }
 
-    pub(super) fn note_sync(&mut self) {
+    pub(super) fn record_sync(&mut self) {
         self.removed
             .values_mut()
             .for_each(|removed| removed.is_synced = true);
@@ -92,24 +96,24 @@ impl PreparedStatements {
     /// `DEALLOCATE` of one statement, or of all.
     pub(super) fn release(&mut self, name: Option<&[u8]>) {
         let all = self.prepared.iter_mut();
-        let named = all.filter(|(other, _)| name.is_none_or(|name| cut(name) == *other));
+        let named = all.filter(|(other, _)| name.is_none_or(|name| truncate_name(name) == *other));
         named.for_each(|(_, prepared)| prepared.is_released = true);
     }
 
     /// What the statement `EXECUTE name` assigns.
-    pub(super) fn executed(&self, name: &[u8], mention: Option<Vec<u8>>) -> Vec<Assignment> {
-        let Some(prepared) = self.prepared.get(cut(name)) else {
+    pub(super) fn executed(&self, name: &[u8], mention: Option<Vec<u8>>) -> Vec<SettingAssignment> {
+        let Some(prepared) = self.prepared.get(truncate_name(name)) else {
             return Vec::new();
         };
         let by_parameter = mention.filter(|_| prepared.parameters != 0);
         let mut all = prepared.assignments.clone();
-        all.iter_mut().for_each(Assignment::make_later);
-        all.extend(by_parameter.map(|name| Assignment::by_function(&name)));
+        all.iter_mut().for_each(SettingAssignment::make_later);
+        all.extend(by_parameter.map(|name| SettingAssignment::by_function(&name)));
         all
     }
 
     /// The statement `PREPARE`. The server keeps an older statement with this name, if it still has one.
-    pub(super) fn prepare(&mut self, name: &[u8], parameters: u64) -> Result<(), Malformed> {
+    pub(super) fn prepare(&mut self, name: &[u8], parameters: u64) -> Result<(), MalformedError> {
         if self.prepared.get(name).is_some_and(|older| older.is_released) {
             self.prepared.remove(name);
         }
@@ -120,7 +124,7 @@ impl PreparedStatements {
         Ok(())
     }
 
-    pub(super) fn remember(&mut self, name: &[u8]) -> Result<&mut Prepared, Malformed> {
+    pub(super) fn remember(&mut self, name: &[u8]) -> Result<&mut PreparedAssignments, MalformedError> {
         if self.prepared.len() >= PREPARED_MAX {
             self.prepared.retain(|_, prepared| !prepared.is_released);
         }
@@ -135,7 +139,7 @@ impl PreparedStatements {
         &mut self,
         name: &[u8],
         conversation: &PostgresConversation,
-    ) -> Result<(), Malformed> {
+    ) -> Result<(), MalformedError> {
         let prepared = self
             .prepared
             .remove(name)
@@ -145,7 +149,7 @@ impl PreparedStatements {
             (Some(removed), prepared) => {
                 prepared
                     .iter()
-                    .for_each(|prepared| removed.prepared.add_rival(prepared));
+                    .for_each(|prepared| removed.prepared.add_alternative(prepared));
                 removed.is_synced = false;
             }
             (None, Some(_)) if is_full => return Err(TOO_MANY),
@@ -153,7 +157,7 @@ impl PreparedStatements {
                 let (errors, is_synced) = (conversation.errors(), false);
                 self.removed.insert(
                     name.to_vec(),
-                    Removed {
+                    RemovedStatement {
                         prepared,
                         errors,
                         is_synced,
@@ -170,7 +174,7 @@ impl PreparedStatements {
         if self.unconfirmed.is_empty() && self.removed.is_empty() {
             return;
         }
-        let is_idle = conversation.activity() == Activity::Idle;
+        let is_idle = conversation.activity() == ServerActivity::Idle;
         for (name, errors, parsed) in &self.unconfirmed {
             if let Some(prepared) = self.prepared.get_mut(name) {
                 prepared.only_assigns &= *errors == conversation.errors();
@@ -187,29 +191,29 @@ impl PreparedStatements {
                     self.prepared
                         .entry(name)
                         .or_default()
-                        .add_rival(&removed.prepared);
+                        .add_alternative(&removed.prepared);
                 }
             }
         }
     }
 }
 
-impl Assignment {
+impl SettingAssignment {
     pub(super) fn make_later(&mut self) {
-        if self.way == Way::Leading {
-            self.way = Way::Later;
+        if self.way == AssignmentKind::Leading {
+            self.way = AssignmentKind::Later;
         }
     }
 }
 
 /// The part of a name by which the server finds a statement or a portal.
-pub(super) fn cut(name: &[u8]) -> &[u8] {
+pub(super) fn truncate_name(name: &[u8]) -> &[u8] {
     &name[..name.len().min(63)]
 }
 
 /// The assignments that are kept of one statement: two for each way in which the server could read it.
 pub(super) const ASSIGNMENTS_MAX: usize = 12;
 pub(super) const PREPARED_MAX: usize = 1000;
-const TOO_MANY: Malformed = Malformed(
+const TOO_MANY: MalformedError = MalformedError(
     "the session has more than 1000 prepared statements that set settings; send them without preparing",
 );

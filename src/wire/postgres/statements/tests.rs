@@ -3,23 +3,23 @@
 
 use super::prepared::PREPARED_MAX;
 use super::*;
-use crate::wire::conversation::Upcoming;
+use crate::wire::conversation::ClientInput;
 use crate::wire::postgres::message;
 
 #[derive(Default)]
 struct Session(PostgresConversation, PostgresStatements);
 
 impl Session {
-    fn try_send(&mut self, kind: u8, body: &str) -> Result<Reading, Malformed> {
+    fn try_send(&mut self, kind: u8, body: &str) -> Result<PostgresScanResult, MalformedError> {
         let bytes = message(kind, body.as_bytes());
-        assert_eq!(self.0.peek(&bytes), Ok(Upcoming::Piece(bytes.len())));
-        let reading = self.1.read(&bytes, &self.0, &Names::default())?;
+        assert_eq!(self.0.peek(&bytes), Ok(ClientInput::Piece(bytes.len())));
+        let reading = self.1.read(&bytes, &self.0, &ReservedNames::default())?;
         self.0.send(&bytes);
         Ok(reading.unwrap())
     }
 
     /// The number of assignments, and the effect.
-    fn send(&mut self, kind: u8, body: &str) -> (usize, Effect) {
+    fn send(&mut self, kind: u8, body: &str) -> (usize, MessageEffect) {
         let reading = self.try_send(kind, body).unwrap();
         (reading.assignments.len(), reading.effect)
     }
@@ -30,13 +30,13 @@ impl Session {
         self.0.receive(&message(b'Z', b"I")).unwrap();
     }
 
-    fn prepare_set(&mut self, answer: u8) {
+    fn prepare_set(&mut self, response: u8) {
         assert_eq!(
             self.send(b'P', "a\0SET fencegate.token = 1\0\0\0"),
-            (0, Effect::None)
+            (0, MessageEffect::None)
         );
         self.send(b'S', "");
-        self.answer(answer);
+        self.answer(response);
     }
 }
 
@@ -45,13 +45,19 @@ const BIND: &str = "p\0a\0\0\0\0\0\0\0";
 #[test]
 fn only_a_text_of_nothing_but_assignments_has_no_effect() {
     for (sql, expected) in [
-        (";SET fencegate.a = 1;; RESET fencegate.b -- c", (2, Effect::None)),
-        ("SET fencegate.a = 1; SET b = 1", (1, Effect::Any)),
-        ("SET fencegate.a = 1; COMMIT", (1, Effect::Any)),
-        ("SET fencegate.a = 1; SELECT 'open", (1, Effect::Any)),
-        ("SELECT set_config('fencegate.a', f(), true)", (1, Effect::Any)),
-        ("ALTER ROLE a SET fencegate.a = 1", (1, Effect::Any)),
-        ("-- set", (0, Effect::Any)),
+        (
+            ";SET fencegate.a = 1;; RESET fencegate.b -- c",
+            (2, MessageEffect::None),
+        ),
+        ("SET fencegate.a = 1; SET b = 1", (1, MessageEffect::Any)),
+        ("SET fencegate.a = 1; COMMIT", (1, MessageEffect::Any)),
+        ("SET fencegate.a = 1; SELECT 'open", (1, MessageEffect::Any)),
+        (
+            "SELECT set_config('fencegate.a', f(), true)",
+            (1, MessageEffect::Any),
+        ),
+        ("ALTER ROLE a SET fencegate.a = 1", (1, MessageEffect::Any)),
+        ("-- set", (0, MessageEffect::Any)),
     ] {
         assert_eq!(
             Session::default().send(b'Q', &format!("{sql}\0")),
@@ -65,18 +71,18 @@ fn only_a_text_of_nothing_but_assignments_has_no_effect() {
 fn only_the_portal_of_an_assignment_is_harmless() {
     let mut session = Session::default();
     session.prepare_set(b'1');
-    assert_eq!(session.send(b'B', BIND), (1, Effect::None));
-    assert_eq!(session.send(b'E', "q\0\0\0\0\0"), (0, Effect::Any));
-    assert_eq!(session.send(b'E', "p\0\0\0\0\0"), (0, Effect::AsBefore));
-    assert_eq!(session.send(b'B', "p\0b\0\0\0\0\0\0\0"), (0, Effect::Any));
-    assert_eq!(session.send(b'E', "p\0\0\0\0\0"), (0, Effect::Any));
+    assert_eq!(session.send(b'B', BIND), (1, MessageEffect::None));
+    assert_eq!(session.send(b'E', "q\0\0\0\0\0"), (0, MessageEffect::Any));
+    assert_eq!(session.send(b'E', "p\0\0\0\0\0"), (0, MessageEffect::AsBefore));
+    assert_eq!(session.send(b'B', "p\0b\0\0\0\0\0\0\0"), (0, MessageEffect::Any));
+    assert_eq!(session.send(b'E', "p\0\0\0\0\0"), (0, MessageEffect::Any));
 }
 
 #[test]
 fn name_that_may_stand_for_another_statement_is_not_harmless() {
     let mut failed = Session::default();
     failed.prepare_set(b'E');
-    assert_eq!(failed.send(b'B', BIND).1, Effect::Any);
+    assert_eq!(failed.send(b'B', BIND).1, MessageEffect::Any);
     for sql in [
         "PREPARE a AS DELETE FROM t\0",
         "DEALLOCATE a; PREPARE A AS DELETE FROM t\0",
@@ -84,7 +90,7 @@ fn name_that_may_stand_for_another_statement_is_not_harmless() {
         let mut replaced = Session::default();
         replaced.prepare_set(b'1');
         replaced.send(b'Q', sql);
-        assert_eq!(replaced.send(b'B', BIND).1, Effect::Any);
+        assert_eq!(replaced.send(b'B', BIND).1, MessageEffect::Any);
     }
 }
 
@@ -115,10 +121,10 @@ fn long_texts_need_no_more_memory() {
         ("$", "a"),
         ("", "/*"),
     ] {
-        let (mut scanner, mut found) = (Scanner::default(), Vec::new());
+        let (mut scanner, mut found) = (PostgresScanner::default(), Vec::new());
         let text = start.to_owned() + &part.repeat(50_000);
         scanner
-            .read(text.as_bytes(), &Names::default(), &mut found)
+            .read(text.as_bytes(), &ReservedNames::default(), &mut found)
             .unwrap();
         assert!(format!("{scanner:?}").len() < 10_000, "{start}");
     }

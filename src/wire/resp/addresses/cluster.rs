@@ -1,11 +1,11 @@
 //! The lists of a cluster's nodes. A primary with slots must have a route. Other nodes without one are left out.
 
-use super::tree::Tree;
-use super::{Endpoint, Node, Route, Router, Withheld};
+use super::tree::RespTree;
+use super::{ClientEndpoint, ClusterNode, NodeRoute, NodeRouter, RewriteError};
 
 /// A line of `CLUSTER NODES`: `ID IP:PORT@BUS[,NAME[,KEY=VALUE]…] FLAGS PRIMARY PING PONG EPOCH LINK SLOTS…`.
 pub(crate) struct NodeLine<'l> {
-    pub(crate) node: Node,
+    pub(crate) node: ClusterNode,
     pub(crate) id: &'l str,
     /// Its host name, or else its IP address, and its port.
     pub(crate) address: (&'l str, &'l str),
@@ -27,7 +27,7 @@ impl<'l> NodeLine<'l> {
         let name = parts.next().unwrap_or_default();
         let number = |at: usize| words.get(at)?.parse::<u64>().ok();
         let mut line = NodeLine {
-            node: Node::new(&[ip, name], &[port]).with_id(id),
+            node: ClusterNode::new(&[ip, name], &[port]).with_id(id),
             id,
             address: (if name.is_empty() { ip } else { name }, port),
             ping_at: number(4),
@@ -52,7 +52,7 @@ impl<'l> NodeLine<'l> {
         self.words.get(8..).unwrap_or_default()
     }
 
-    fn leading_to(&self, endpoint: &Endpoint) -> String {
+    fn leading_to(&self, endpoint: &ClientEndpoint) -> String {
         let mut parts = self.words[1].split(',');
         let mut address = endpoint.to_string();
         if let Some((_, bus)) = parts.next().and_then(|first| first.split_once('@')) {
@@ -78,19 +78,21 @@ pub(crate) fn has_slot(slots: &[impl AsRef<str>], slot: u16) -> bool {
 }
 
 /// A text with a line for each node, or a list of such lines.
-pub(super) fn nodes(reply: &mut Tree, route: Router<'_>) -> Result<(), Withheld> {
+pub(super) fn nodes(reply: &mut RespTree, route: NodeRouter<'_>) -> Result<(), RewriteError> {
     if let Some(lines) = reply.items_mut() {
         return retain(lines, |_, line| {
             nodes(line, route).map(|()| !line.text().is_empty())
         });
     }
     let text = reply.text();
-    let format_len = if matches!(reply, Tree::Bulk(b'=', _)) {
+    let format_len = if matches!(reply, RespTree::Bulk(b'=', _)) {
         4
     } else {
         0
     };
-    let (format, lines) = text.split_at_checked(format_len).ok_or(Withheld::Unreadable)?;
+    let (format, lines) = text
+        .split_at_checked(format_len)
+        .ok_or(RewriteError::Unreadable)?;
     let mut rewritten = format.to_owned();
     for whole in lines.split_inclusive('\n') {
         let (line, end) = whole.split_at(whole.trim_end().len());
@@ -98,12 +100,12 @@ pub(super) fn nodes(reply: &mut Tree, route: Router<'_>) -> Result<(), Withheld>
             rewritten += whole;
             continue;
         }
-        let line = NodeLine::read(line).ok_or(Withheld::Unreadable)?;
+        let line = NodeLine::read(line).ok_or(RewriteError::Unreadable)?;
         match route(&line.node) {
-            Route::Unchanged => rewritten += whole,
-            Route::To(endpoint) => rewritten.extend([&line.leading_to(&endpoint), end]),
-            Route::Nowhere if line.slots().is_empty() => {}
-            Route::Nowhere => return Err(Withheld::NoRoute(line.node)),
+            NodeRoute::Unchanged => rewritten += whole,
+            NodeRoute::To(endpoint) => rewritten.extend([&line.leading_to(&endpoint), end]),
+            NodeRoute::Nowhere if line.slots().is_empty() => {}
+            NodeRoute::Nowhere => return Err(RewriteError::NoRoute(line.node)),
         }
     }
     reply.set(&rewritten);
@@ -111,27 +113,27 @@ pub(super) fn nodes(reply: &mut Tree, route: Router<'_>) -> Result<(), Withheld>
 }
 
 /// `[[FIRST, LAST, PRIMARY, REPLICA…]…]`, where a node is `[HOST, PORT, ID, {ip, hostname}]`.
-pub(super) fn slots(reply: &mut Tree, route: Router<'_>) -> Result<(), Withheld> {
+pub(super) fn slots(reply: &mut RespTree, route: NodeRouter<'_>) -> Result<(), RewriteError> {
     for range in list(reply)? {
         retain(list(range)?, |at, entry| {
             if at < 2 {
                 return Ok(true);
             }
             let [host, port, rest @ ..] = &mut list(entry)?[..] else {
-                return Err(Withheld::Unreadable);
+                return Err(RewriteError::Unreadable);
             };
             let more = |key| rest.get(1).map(|more| more.text_of(key)).unwrap_or_default();
-            let node = Node::new(&[&host.text(), &more("ip"), &more("hostname")], &[&port.text()]);
-            let node = node.with_id(&rest.first().map(Tree::text).unwrap_or_default());
+            let node = ClusterNode::new(&[&host.text(), &more("ip"), &more("hostname")], &[&port.text()]);
+            let node = node.with_id(&rest.first().map(RespTree::text).unwrap_or_default());
             match route(&node) {
-                Route::Unchanged => {}
-                Route::To(endpoint) => {
+                NodeRoute::Unchanged => {}
+                NodeRoute::To(endpoint) => {
                     host.set(&endpoint.host);
                     port.set(&endpoint.port.to_string());
                     rest.iter_mut().for_each(|more| set_hosts(more, &endpoint));
                 }
-                Route::Nowhere if at > 2 => return Ok(false),
-                Route::Nowhere => return Err(Withheld::NoRoute(node)),
+                NodeRoute::Nowhere if at > 2 => return Ok(false),
+                NodeRoute::Nowhere => return Err(RewriteError::NoRoute(node)),
             }
             Ok(true)
         })?;
@@ -140,29 +142,29 @@ pub(super) fn slots(reply: &mut Tree, route: Router<'_>) -> Result<(), Withheld>
 }
 
 /// `[{slots, nodes: [{id, port, tls-port, ip, endpoint, hostname, role, health}…]}…]`.
-pub(super) fn shards(reply: &mut Tree, route: Router<'_>) -> Result<(), Withheld> {
-    let is_primary = |entry: &Tree| matches!(&*entry.text_of("role"), "master" | "primary");
-    let works = |entry: &Tree| is_primary(entry) && !entry.text_of("health").starts_with("fail");
+pub(super) fn shards(reply: &mut RespTree, route: NodeRouter<'_>) -> Result<(), RewriteError> {
+    let is_primary = |entry: &RespTree| matches!(&*entry.text_of("role"), "master" | "primary");
+    let works = |entry: &RespTree| is_primary(entry) && !entry.text_of("health").starts_with("fail");
     retain(list(reply)?, |_, shard| {
         let has_slots = shard.get("slots").is_some_and(|slots| !slots.items().is_empty());
-        let entries = list(shard.get_mut("nodes").ok_or(Withheld::Unreadable)?)?;
+        let entries = list(shard.get_mut("nodes").ok_or(RewriteError::Unreadable)?)?;
         // After a failover, the shard still has its failed primary.
         let (has_working, was_empty) = (entries.iter().any(works), entries.is_empty());
         retain(entries, |_, entry| {
             list(entry)?;
             let of = |key| entry.text_of(key);
             let hosts: [&str; 3] = [&of("endpoint"), &of("ip"), &of("hostname")];
-            let node = Node::new(&hosts, &[&of("port"), &of("tls-port")]).with_id(&of("id"));
+            let node = ClusterNode::new(&hosts, &[&of("port"), &of("tls-port")]).with_id(&of("id"));
             let is_needed = has_slots && (works(entry) || is_primary(entry) && !has_working);
             match route(&node) {
-                Route::Unchanged => {}
-                Route::To(endpoint) => {
+                NodeRoute::Unchanged => {}
+                NodeRoute::To(endpoint) => {
                     set_hosts(entry, &endpoint);
                     set_port(entry, "port", Some(endpoint.port));
                     set_port(entry, "tls-port", endpoint.has_tls.then_some(endpoint.port));
                 }
-                Route::Nowhere if is_needed => return Err(Withheld::NoRoute(node)),
-                Route::Nowhere => return Ok(false),
+                NodeRoute::Nowhere if is_needed => return Err(RewriteError::NoRoute(node)),
+                NodeRoute::Nowhere => return Ok(false),
             }
             Ok(true)
         })?;
@@ -170,7 +172,7 @@ pub(super) fn shards(reply: &mut Tree, route: Router<'_>) -> Result<(), Withheld
     })
 }
 
-fn set_hosts(map: &mut Tree, endpoint: &Endpoint) {
+fn set_hosts(map: &mut RespTree, endpoint: &ClientEndpoint) {
     for key in ["endpoint", "ip", "hostname"] {
         if let Some(host) = map.get_mut(key)
             && (key != "hostname" || !host.text().is_empty())
@@ -180,23 +182,23 @@ fn set_hosts(map: &mut Tree, endpoint: &Endpoint) {
     }
 }
 
-fn set_port(map: &mut Tree, key: &str, port: Option<u16>) {
-    let (at, len) = (map.place_of(key), map.items().len());
-    let pair = port.map(|port| [Tree::bulk(key), Tree::integer(port)]);
+fn set_port(map: &mut RespTree, key: &str, port: Option<u16>) {
+    let (at, len) = (map.index_of(key), map.items().len());
+    let pair = port.map(|port| [RespTree::bulk(key), RespTree::integer(port)]);
     if let Some(items) = map.items_mut() {
         items.splice(at.map_or(len..len, |at| at..at + 2), pair.into_iter().flatten());
     }
 }
 
-fn list(tree: &mut Tree) -> Result<&mut Vec<Tree>, Withheld> {
-    tree.items_mut().ok_or(Withheld::Unreadable)
+fn list(tree: &mut RespTree) -> Result<&mut Vec<RespTree>, RewriteError> {
+    tree.items_mut().ok_or(RewriteError::Unreadable)
 }
 
 /// Changes each element, and keeps it if `change` gives true. `change` also gets the element's index.
 fn retain(
-    items: &mut Vec<Tree>,
-    mut change: impl FnMut(usize, &mut Tree) -> Result<bool, Withheld>,
-) -> Result<(), Withheld> {
+    items: &mut Vec<RespTree>,
+    mut change: impl FnMut(usize, &mut RespTree) -> Result<bool, RewriteError>,
+) -> Result<(), RewriteError> {
     for (at, mut item) in std::mem::take(items).into_iter().enumerate() {
         if change(at, &mut item)? {
             items.push(item);

@@ -1,24 +1,24 @@
 //! Takes the values that may have addresses out of a stream of replies. All other bytes pass as they come.
 
-use super::{Listing, is_redirect};
-use crate::wire::resp::{ProtocolError, Replies};
+use super::{AddressListing, is_redirect};
+use crate::wire::resp::{ReplyParser, RespError};
 
 /// Follows the replies of one connection. It has to see the replies to `MULTI` and to all queued commands.
 #[derive(Debug, Default)]
-pub(crate) struct Extractor {
-    held: Option<Held>,
+pub(crate) struct AddressExtractor {
+    held: Option<BufferedValue>,
     /// How many commands the server has queued.
     queued: usize,
     /// The queued commands that list servers, each with its index in the reply to `EXEC`.
-    queued_listings: Vec<(usize, Listing)>,
+    queued_listings: Vec<(usize, AddressListing)>,
     /// The index of the next element, while the array of `EXEC` is read.
     element: Option<usize>,
 }
 
 /// A value that has not come whole.
 #[derive(Debug)]
-struct Held {
-    listing: Listing,
+struct BufferedValue {
+    listing: AddressListing,
     /// How many values are around it.
     depth: usize,
     bytes: Vec<u8>,
@@ -26,8 +26,8 @@ struct Held {
 
 /// The command to which a reply belongs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Awaited {
-    Listing(Listing),
+pub(crate) enum AwaitedReply {
+    Listing(AddressListing),
     Multi,
     Exec,
     /// Any other command, or none.
@@ -36,11 +36,11 @@ pub(crate) enum Awaited {
 
 /// A part of a reply.
 #[derive(Debug)]
-pub(crate) enum Piece<'b> {
+pub(crate) enum ReplyPiece<'b> {
     /// Bytes without an address.
     Plain(&'b [u8]),
     /// A whole value that may have addresses.
-    Listing(Listing, Vec<u8>),
+    Listing(AddressListing, Vec<u8>),
 }
 
 /// So many bytes show whether an error is a redirect.
@@ -48,18 +48,18 @@ const ERROR_START_BYTES: usize = 64;
 /// A cluster in which each slot is a range of its own needs about half of this.
 const HELD_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-impl Extractor {
-    /// As [`Replies::read`]. `give` gets the pieces in their order.
+impl AddressExtractor {
+    /// As [`ReplyParser::read`]. `give` gets the pieces in their order.
     ///
     /// # Errors
     /// Also if a value that may have addresses is too large.
     pub(crate) fn read(
         &mut self,
-        parser: &mut Replies,
+        parser: &mut ReplyParser,
         bytes: &[u8],
-        awaited: Awaited,
-        mut give: impl FnMut(Piece<'_>),
-    ) -> Result<(usize, bool), ProtocolError> {
+        awaited: AwaitedReply,
+        mut give: impl FnMut(ReplyPiece<'_>),
+    ) -> Result<(usize, bool), RespError> {
         let mut given = 0;
         let (taken, ended) = parser.read_values(bytes, |at, depth| {
             let is_holding = match &self.held {
@@ -70,7 +70,7 @@ impl Extractor {
             if is_holding || listing.is_some() {
                 self.pass(&bytes[given..at], true, &mut give);
                 given = at;
-                self.held = listing.map(|listing| Held {
+                self.held = listing.map(|listing| BufferedValue {
                     listing,
                     depth,
                     bytes: Vec::new(),
@@ -83,7 +83,7 @@ impl Extractor {
             .as_ref()
             .is_some_and(|held| held.bytes.len() > HELD_BYTES_MAX)
         {
-            return Err(ProtocolError::Reply);
+            return Err(RespError::Reply);
         }
         if ended {
             self.follow_transaction(parser, awaited);
@@ -93,14 +93,14 @@ impl Extractor {
 
     /// What the value may list that begins with this type.
     #[inline]
-    fn listing_of(&mut self, kind: u8, depth: usize, awaited: Awaited) -> Option<Listing> {
+    fn listing_of(&mut self, kind: u8, depth: usize, awaited: AwaitedReply) -> Option<AddressListing> {
         let listing = match (depth, awaited, &mut self.element) {
-            (0, Awaited::Listing(listing), element) => {
+            (0, AwaitedReply::Listing(listing), element) => {
                 *element = None;
                 Some(listing)
             }
             (0, _, element) => {
-                *element = (awaited == Awaited::Exec && kind == b'*').then_some(0);
+                *element = (awaited == AwaitedReply::Exec && kind == b'*').then_some(0);
                 None
             }
             // Pushes and attributes are no elements.
@@ -112,36 +112,36 @@ impl Extractor {
             _ => None,
         };
         match kind {
-            b'-' | b'!' => Some(Listing::Redirect),
+            b'-' | b'!' => Some(AddressListing::Redirect),
             b'+' | b'>' | b'|' => None,
             _ => listing,
         }
     }
 
     /// Passes bytes on, or adds them to the held value. `ends`: that value ends with them.
-    fn pass(&mut self, bytes: &[u8], ends: bool, give: &mut impl FnMut(Piece<'_>)) {
+    fn pass(&mut self, bytes: &[u8], ends: bool, give: &mut impl FnMut(ReplyPiece<'_>)) {
         let Some(mut held) = self.held.take() else {
-            return give(Piece::Plain(bytes));
+            return give(ReplyPiece::Plain(bytes));
         };
         held.bytes.extend_from_slice(bytes);
         let is_known = ends || held.bytes.len() >= ERROR_START_BYTES;
-        if held.listing == Listing::Redirect && is_known && !is_redirect(error_text(&held.bytes)) {
-            give(Piece::Plain(&held.bytes));
+        if held.listing == AddressListing::Redirect && is_known && !is_redirect(error_text(&held.bytes)) {
+            give(ReplyPiece::Plain(&held.bytes));
         } else if ends {
-            give(Piece::Listing(held.listing, held.bytes));
+            give(ReplyPiece::Listing(held.listing, held.bytes));
         } else {
             self.held = Some(held);
         }
     }
 
     /// Notes a reply that has ended.
-    fn follow_transaction(&mut self, parser: &Replies, awaited: Awaited) {
+    fn follow_transaction(&mut self, parser: &ReplyParser, awaited: AwaitedReply) {
         if parser.frame().starts_with(b"+QUEUED\r\n") {
-            if let Awaited::Listing(listing) = awaited {
+            if let AwaitedReply::Listing(listing) = awaited {
                 self.queued_listings.push((self.queued, listing));
             }
             self.queued += 1;
-        } else if awaited == Awaited::Multi && parser.frame().starts_with(b"+OK") {
+        } else if awaited == AwaitedReply::Multi && parser.frame().starts_with(b"+OK") {
             (self.queued, self.queued_listings) = (0, Vec::new());
         }
     }

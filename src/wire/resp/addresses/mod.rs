@@ -1,6 +1,6 @@
 //! The addresses of servers in replies, by which a client finds other servers.
 //!
-//! An [`Extractor`] takes the values that may have addresses out of a stream of replies, and [`rewrite`] replaces the
+//! An [`AddressExtractor`] takes the values that may have addresses out of a stream of replies, and [`rewrite`] replaces the
 //! addresses in one of them. A value counts only if it is an error, or the reply to a command that lists servers.
 //! So stored data is never changed.
 
@@ -14,12 +14,12 @@ mod tree;
 use std::fmt;
 
 pub(crate) use self::cluster::{NodeLine, has_slot};
-pub(crate) use self::extractor::{Awaited, Extractor, Piece};
-use self::tree::Tree;
+pub(crate) use self::extractor::{AddressExtractor, AwaitedReply, ReplyPiece};
+use self::tree::RespTree;
 
 /// A kind of value with addresses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Listing {
+pub enum AddressListing {
     /// The errors `MOVED`, `ASK` and `REDIRECT`.
     Redirect,
     /// `CLUSTER SLOTS`.
@@ -36,21 +36,21 @@ pub enum Listing {
 
 /// A server, as a reply names it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub(crate) struct Node {
+pub(crate) struct ClusterNode {
     /// Its IP address and its name, as far as the reply has them. The one for clients comes first.
     pub(crate) hosts: Vec<String>,
     /// Its port, and perhaps another one for TLS.
     pub(crate) ports: Vec<u16>,
     pub(crate) id: Option<String>,
     /// The slot for which a client is sent to it.
-    pub(crate) slot: Option<Slot>,
+    pub(crate) slot: Option<RedirectSlot>,
     /// It is the server that has replied.
     pub(crate) is_myself: bool,
 }
 
 /// A slot in a redirect.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Slot {
+pub(crate) enum RedirectSlot {
     /// `MOVED`: the node has the slot.
     Owned(u16),
     /// `ASK`: the slot is on its way to the node.
@@ -59,16 +59,16 @@ pub(crate) enum Slot {
 
 /// Where a client has to connect in place of a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Route {
+pub(crate) enum NodeRoute {
     /// To the address that the reply has.
     Unchanged,
-    To(Endpoint),
+    To(ClientEndpoint),
     Nowhere,
 }
 
 /// An address for clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Endpoint {
+pub(crate) struct ClientEndpoint {
     /// A name or an IP address, without brackets.
     pub(crate) host: String,
     pub(crate) port: u16,
@@ -77,15 +77,15 @@ pub(crate) struct Endpoint {
 
 /// Why a client must not get a value.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Withheld {
+pub(crate) enum RewriteError {
     /// The client needs this node, and there is no route to it.
-    NoRoute(Node),
+    NoRoute(ClusterNode),
     /// The value has an unknown form, so it may have addresses in unknown places.
     Unreadable,
 }
 
 /// Gives the route to each node.
-type Router<'r> = &'r mut dyn FnMut(&Node) -> Route;
+type NodeRouter<'r> = &'r mut dyn FnMut(&ClusterNode) -> NodeRoute;
 
 /// A command without an effect. Its reply tells a gate from a server: see [`is_from_gate`].
 pub(crate) const GATE_PROBE: &[u8] = b"*1\r\n$5\r\nFENCE\r\n";
@@ -95,22 +95,25 @@ pub(crate) fn is_from_gate(reply: &[u8]) -> bool {
     reply.starts_with(b"-ERR wrong number of arguments for 'fence'") || reply.starts_with(b"-FENCED ")
 }
 
-impl Listing {
+impl AddressListing {
     /// What the reply to this command lists, if it is no error.
-    pub(crate) fn of(words: &[&[u8]]) -> Option<Listing> {
+    pub(crate) fn of(words: &[&[u8]]) -> Option<AddressListing> {
         let is = |at: usize, name: &[u8]| words.get(at).is_some_and(|word| word.eq_ignore_ascii_case(name));
-        let (at, names): (usize, &[(&[u8], Listing)]) = match is(0, b"cluster") {
+        let (at, names): (usize, &[(&[u8], AddressListing)]) = match is(0, b"cluster") {
             true => (
                 1,
                 &[
-                    (b"slots", Listing::Slots),
-                    (b"shards", Listing::Shards),
-                    (b"nodes", Listing::Nodes),
-                    (b"replicas", Listing::Nodes),
-                    (b"slaves", Listing::Nodes),
+                    (b"slots", AddressListing::Slots),
+                    (b"shards", AddressListing::Shards),
+                    (b"nodes", AddressListing::Nodes),
+                    (b"replicas", AddressListing::Nodes),
+                    (b"slaves", AddressListing::Nodes),
                 ],
             ),
-            false => (0, &[(b"role", Listing::Role), (b"info", Listing::Info)]),
+            false => (
+                0,
+                &[(b"role", AddressListing::Role), (b"info", AddressListing::Info)],
+            ),
         };
         let found = names.iter().find(|(name, _)| is(at, name));
         found.map(|(_, listing)| *listing)
@@ -123,20 +126,24 @@ pub(crate) fn is_redirect(text: &[u8]) -> bool {
 }
 
 /// Replaces the addresses in a whole value. A node without a route is left out if clients can do without it.
-pub(crate) fn rewrite(listing: Listing, value: &[u8], route: Router<'_>) -> Result<Vec<u8>, Withheld> {
-    let mut tree = Tree::read(value).ok_or(Withheld::Unreadable)?;
+pub(crate) fn rewrite(
+    listing: AddressListing,
+    value: &[u8],
+    route: NodeRouter<'_>,
+) -> Result<Vec<u8>, RewriteError> {
+    let mut tree = RespTree::read(value).ok_or(RewriteError::Unreadable)?;
     // A node that has lost its address has no port.
-    let route: Router<'_> = &mut |node| match node.ports.is_empty() {
-        true => Route::Unchanged,
+    let route: NodeRouter<'_> = &mut |node| match node.ports.is_empty() {
+        true => NodeRoute::Unchanged,
         false => route(node),
     };
     match listing {
-        Listing::Redirect => redirect(&mut tree, route)?,
-        Listing::Slots => cluster::slots(&mut tree, route)?,
-        Listing::Shards => cluster::shards(&mut tree, route)?,
-        Listing::Nodes => cluster::nodes(&mut tree, route)?,
-        Listing::Role => replication::role(&mut tree, route),
-        Listing::Info => replication::info(&mut tree, route),
+        AddressListing::Redirect => redirect(&mut tree, route)?,
+        AddressListing::Slots => cluster::slots(&mut tree, route)?,
+        AddressListing::Shards => cluster::shards(&mut tree, route)?,
+        AddressListing::Nodes => cluster::nodes(&mut tree, route)?,
+        AddressListing::Role => replication::role(&mut tree, route),
+        AddressListing::Info => replication::info(&mut tree, route),
     }
     let mut rewritten = Vec::with_capacity(value.len());
     tree.write(&mut rewritten);
@@ -144,59 +151,59 @@ pub(crate) fn rewrite(listing: Listing, value: &[u8], route: Router<'_>) -> Resu
 }
 
 /// `MOVED 7 HOST:PORT`, `ASK 7 HOST:PORT` or `REDIRECT HOST:PORT`. In a script's error, more words follow.
-fn redirect(error: &mut Tree, route: Router<'_>) -> Result<(), Withheld> {
+fn redirect(error: &mut RespTree, route: NodeRouter<'_>) -> Result<(), RewriteError> {
     let text = error.text().into_owned();
     let mut words: Vec<&str> = text.split(' ').collect();
     let number = words.get(1).and_then(|word| word.parse().ok());
     let (at, slot) = match words[0] {
-        "MOVED" => (2, number.map(Slot::Owned)),
-        "ASK" => (2, number.map(Slot::Coming)),
+        "MOVED" => (2, number.map(RedirectSlot::Owned)),
+        "ASK" => (2, number.map(RedirectSlot::Coming)),
         "REDIRECT" => (1, None),
         _ => return Ok(()),
     };
-    let Some(node) = words.get(at).and_then(|word| Node::at(word)) else {
+    let Some(node) = words.get(at).and_then(|word| ClusterNode::at(word)) else {
         return Ok(());
     };
-    let node = Node { slot, ..node };
+    let node = ClusterNode { slot, ..node };
     match route(&node) {
-        Route::Unchanged => {}
-        Route::To(endpoint) => {
+        NodeRoute::Unchanged => {}
+        NodeRoute::To(endpoint) => {
             let address = endpoint.to_string();
             words[at] = &address;
             error.set(&words.join(" "));
         }
-        Route::Nowhere => return Err(Withheld::NoRoute(node)),
+        NodeRoute::Nowhere => return Err(RewriteError::NoRoute(node)),
     }
     Ok(())
 }
 
-impl Node {
+impl ClusterNode {
     /// Takes the hosts and ports that lead somewhere. A server writes an unknown host as `?` or as nothing.
-    fn new(hosts: &[&str], ports: &[&str]) -> Node {
+    fn new(hosts: &[&str], ports: &[&str]) -> ClusterNode {
         let hosts = hosts.iter().map(|host| host.trim_matches(['[', ']']));
         let hosts = hosts.filter(|host| !matches!(*host, "" | "?"));
         let ports = ports.iter().filter_map(|port| port.parse().ok());
-        Node {
+        ClusterNode {
             hosts: hosts.map(str::to_owned).collect(),
             ports: ports.filter(|port| *port != 0).collect(),
-            ..Node::default()
+            ..ClusterNode::default()
         }
     }
 
     /// Reads `HOST:PORT`. Servers write an IPv6 address without brackets.
-    fn at(address: &str) -> Option<Node> {
+    fn at(address: &str) -> Option<ClusterNode> {
         let (host, port) = address.rsplit_once(':')?;
-        Some(Node::new(&[host], &[port]))
+        Some(ClusterNode::new(&[host], &[port]))
     }
 
-    fn with_id(self, id: &str) -> Node {
+    fn with_id(self, id: &str) -> ClusterNode {
         let id = (!id.is_empty()).then(|| id.to_owned());
-        Node { id, ..self }
+        ClusterNode { id, ..self }
     }
 }
 
 /// The address as a URL has it. The host comes from outside, so it is cut and escaped.
-impl fmt::Display for Node {
+impl fmt::Display for ClusterNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let host = self.hosts.first().map_or("?", String::as_str);
         let host: String = host.escape_default().take(HOST_CHARS_MAX).collect();
@@ -209,7 +216,7 @@ impl fmt::Display for Node {
 }
 
 /// The address as a server writes it.
-impl fmt::Display for Endpoint {
+impl fmt::Display for ClientEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.host, self.port)
     }

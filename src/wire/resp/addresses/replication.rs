@@ -1,27 +1,27 @@
 //! `ROLE` and `INFO`, by which some clients find a primary or its replicas. Monitoring reads them too. So they never
 //! fail and keep all entries, and a server without a route gets an address that leads nowhere.
 
-use super::tree::Tree;
-use super::{Node, Route, Router};
+use super::tree::RespTree;
+use super::{ClusterNode, NodeRoute, NodeRouter};
 
 /// No name under `.invalid` exists (RFC 6761).
 const NOWHERE: (&str, &str) = ("no-listener.invalid", "0");
 
 /// The new host and port; `None` if they stay.
-fn translate(host: &str, port: &str, route: Router<'_>) -> Option<(String, String)> {
-    match route(&Node::new(&[host], &[port])) {
-        Route::Unchanged => None,
-        Route::To(endpoint) => Some((endpoint.host, endpoint.port.to_string())),
-        Route::Nowhere => Some((NOWHERE.0.into(), NOWHERE.1.into())),
+fn translate(host: &str, port: &str, route: NodeRouter<'_>) -> Option<(String, String)> {
+    match route(&ClusterNode::new(&[host], &[port])) {
+        NodeRoute::Unchanged => None,
+        NodeRoute::To(endpoint) => Some((endpoint.host, endpoint.port.to_string())),
+        NodeRoute::Nowhere => Some((NOWHERE.0.into(), NOWHERE.1.into())),
     }
 }
 
 /// `[master, OFFSET, [[HOST, PORT, OFFSET]…]]` or `[slave, HOST, PORT, …]`.
-pub(super) fn role(reply: &mut Tree, route: Router<'_>) {
+pub(super) fn role(reply: &mut RespTree, route: NodeRouter<'_>) {
     let Some([role, rest @ ..]) = reply.items_mut().map(Vec::as_mut_slice) else {
         return;
     };
-    let mut replace = |items: &mut [Tree]| {
+    let mut replace = |items: &mut [RespTree]| {
         if let [host, port, ..] = items
             && let Some(new) = translate(&host.text(), &port.text(), route)
         {
@@ -30,8 +30,8 @@ pub(super) fn role(reply: &mut Tree, route: Router<'_>) {
         }
     };
     match (&*role.text(), rest) {
-        ("master" | "primary", [_, Tree::List(_, replicas), ..]) => {
-            let replicas = replicas.iter_mut().filter_map(Tree::items_mut);
+        ("master" | "primary", [_, RespTree::List(_, replicas), ..]) => {
+            let replicas = replicas.iter_mut().filter_map(RespTree::items_mut);
             replicas.for_each(|replica| replace(replica));
         }
         ("slave" | "replica", primary) => replace(primary),
@@ -40,8 +40,8 @@ pub(super) fn role(reply: &mut Tree, route: Router<'_>) {
 }
 
 /// A text with lines of `KEY:VALUE`.
-pub(super) fn info(reply: &mut Tree, route: Router<'_>) {
-    let Tree::Bulk(_, text) = reply else {
+pub(super) fn info(reply: &mut RespTree, route: NodeRouter<'_>) {
+    let RespTree::Bulk(_, text) = reply else {
         return;
     };
     // Other lines have paths, which need not be UTF-8.
@@ -70,7 +70,7 @@ fn field(line: &[u8]) -> Option<(&str, &str)> {
 }
 
 /// A replica as `ip=HOST,port=PORT,…`, or a Sentinel's primary as `…,address=HOST:PORT,…`.
-fn entry(text: &str, route: Router<'_>) -> Option<String> {
+fn entry(text: &str, route: NodeRouter<'_>) -> Option<String> {
     let of = |key: &str| text.split(',').find_map(|part| part.strip_prefix(key));
     let address = || of("address=")?.rsplit_once(':');
     let (host, port) = of("ip=").zip(of("port=")).or_else(address)?;

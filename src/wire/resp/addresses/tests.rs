@@ -1,14 +1,14 @@
 //! Replies as Redis and Valkey give them, split at every place.
 
 use super::*;
-use crate::wire::resp::Replies;
+use crate::wire::resp::ReplyParser;
 
 /// Port 1 is a listener's, port 2 has no route, and the others have the listener `gate` at ten times the port.
-fn route(node: &Node) -> Route {
+fn route(node: &ClusterNode) -> NodeRoute {
     match node.ports[0] {
-        1 => Route::Unchanged,
-        2 => Route::Nowhere,
-        port => Route::To(Endpoint {
+        1 => NodeRoute::Unchanged,
+        2 => NodeRoute::Nowhere,
+        port => NodeRoute::To(ClientEndpoint {
             host: "gate".into(),
             port: port * 10,
             has_tls: port == 9,
@@ -48,19 +48,19 @@ fn resp(text: &str) -> String {
 
 /// Each entry has a command, its reply, and what the client has to get.
 #[track_caller]
-fn assert_rewritten(exchanges: &[(Awaited, &str, &str)]) {
+fn assert_rewritten(exchanges: &[(AwaitedReply, &str, &str)]) {
     for size in [1, 2, 7, usize::MAX] {
-        let (mut extractor, mut parser) = (Extractor::default(), Replies::default());
+        let (mut extractor, mut parser) = (AddressExtractor::default(), ReplyParser::default());
         for (awaited, reply, wanted) in exchanges {
             let mut out = Vec::new();
             for chunk in resp(reply).as_bytes().chunks(size) {
                 let read = extractor.read(&mut parser, chunk, *awaited, |piece| match piece {
-                    Piece::Plain(bytes) => out.extend_from_slice(bytes),
-                    Piece::Listing(listing, value) => {
+                    ReplyPiece::Plain(bytes) => out.extend_from_slice(bytes),
+                    ReplyPiece::Listing(listing, value) => {
                         out.extend(match rewrite(listing, &value, &mut route) {
                             Ok(value) => value,
-                            Err(Withheld::NoRoute(node)) => format!("-no {node}\r\n").into(),
-                            Err(Withheld::Unreadable) => b"-unreadable\r\n".into(),
+                            Err(RewriteError::NoRoute(node)) => format!("-no {node}\r\n").into(),
+                            Err(RewriteError::Unreadable) => b"-unreadable\r\n".into(),
                         })
                     }
                 });
@@ -93,13 +93,18 @@ fn redirects_are_rewritten_at_any_depth_and_texts_are_not() {
                 "[ [ -ASK_1_gate:30 ] -ERR -no_a:2 :1 { a -ASK_1_gate:40 } ]",
             ),
         ]
-        .map(|(reply, wanted)| (Awaited::Other, reply, wanted)),
+        .map(|(reply, wanted)| (AwaitedReply::Other, reply, wanted)),
     );
 }
 
 #[test]
 fn a_replica_without_a_route_is_left_out_and_a_primary_is_an_error() {
-    let [slots, shards, nodes] = [Listing::Slots, Listing::Shards, Listing::Nodes].map(Awaited::Listing);
+    let [slots, shards, nodes] = [
+        AddressListing::Slots,
+        AddressListing::Shards,
+        AddressListing::Nodes,
+    ]
+    .map(AwaitedReply::Listing);
     assert_rewritten(&[
         (
             slots,
@@ -138,7 +143,7 @@ fn a_replica_without_a_route_is_left_out_and_a_primary_is_an_error() {
 
 #[test]
 fn role_and_info_keep_all_entries() {
-    let role = Awaited::Listing(Listing::Role);
+    let role = AwaitedReply::Listing(AddressListing::Role);
     assert_rewritten(&[
         (
             role,
@@ -157,28 +162,31 @@ fn role_and_info_keep_all_entries() {
                 master0:name=m,address=a:4,slaves=1\r\n";
     let wanted = "# Replication\r\nmaster_host:gate\r\nmaster_port:30\r\nslave0:ip=no-listener.invalid,port=0,lag=0\r\n\
                   slave_priority:3\r\nmaster0:name=m,address=gate:40,slaves=1\r\n";
-    assert_eq!(rewrite(Listing::Info, &bulk(info), &mut route), Ok(bulk(wanted)));
+    assert_eq!(
+        rewrite(AddressListing::Info, &bulk(info), &mut route),
+        Ok(bulk(wanted))
+    );
 }
 
 #[test]
 fn only_the_queued_listing_is_rewritten_in_the_reply_to_exec() {
-    let (role, other) = (Awaited::Listing(Listing::Role), Awaited::Other);
+    let (role, other) = (AwaitedReply::Listing(AddressListing::Role), AwaitedReply::Other);
     assert_rewritten(&[
-        (Awaited::Multi, "+OK", ""),
+        (AwaitedReply::Multi, "+OK", ""),
         (other, "+QUEUED", ""),
-        (Awaited::Multi, "-ERR_nested", ""),
+        (AwaitedReply::Multi, "-ERR_nested", ""),
         (role, ">( message a b )", ""),
         (role, "+QUEUED", ""),
         (other, "+QUEUED", ""),
         (
-            Awaited::Exec,
+            AwaitedReply::Exec,
             "[ [ slave a :3 ] >( slave a :3 ) [ slave a :3 ] [ slave a :3 ] ]",
             "[ [ slave a :3 ] >( slave a :3 ) [ slave gate :30 ] [ slave a :3 ] ]",
         ),
         (other, "[ :1 [ slave a :3 ] ]", ""),
-        (Awaited::Multi, "+OK", ""),
+        (AwaitedReply::Multi, "+OK", ""),
         (other, "+QUEUED", ""),
         (other, "+QUEUED", ""),
-        (Awaited::Exec, "[ :1 [ slave a :3 ] ]", ""),
+        (AwaitedReply::Exec, "[ :1 [ slave a :3 ] ]", ""),
     ]);
 }

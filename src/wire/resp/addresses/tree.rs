@@ -5,20 +5,20 @@ use std::io::Write as _;
 
 /// A value, with the byte for its type.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Tree {
+pub(super) enum RespTree {
     /// A short text, a number, or a null.
     Line(u8, Vec<u8>),
     /// A text with a length.
     Bulk(u8, Vec<u8>),
     /// An array or a set; of a map its keys and values in turn.
-    List(u8, Vec<Tree>),
+    List(u8, Vec<RespTree>),
 }
 
 const DEPTH_MAX: usize = 16;
 
-impl Tree {
+impl RespTree {
     /// `None` for a value that is not whole, or has a type that no list of servers has.
-    pub(super) fn read(mut bytes: &[u8]) -> Option<Tree> {
+    pub(super) fn read(mut bytes: &[u8]) -> Option<RespTree> {
         read(&mut bytes, DEPTH_MAX).filter(|_| bytes.is_empty())
     }
 
@@ -27,98 +27,98 @@ impl Tree {
             write!(out, "{}{count}\r\n", kind as char).expect("writing to a Vec can't fail");
         };
         match self {
-            Tree::Line(kind, text) => out.extend([*kind].iter().chain(text).chain(b"\r\n")),
-            Tree::Bulk(kind, text) => {
+            RespTree::Line(kind, text) => out.extend([*kind].iter().chain(text).chain(b"\r\n")),
+            RespTree::Bulk(kind, text) => {
                 head(*kind, text.len());
                 out.extend(text.iter().chain(b"\r\n"));
             }
-            Tree::List(kind, items) => {
+            RespTree::List(kind, items) => {
                 head(*kind, items.len() / if *kind == b'%' { 2 } else { 1 });
                 items.iter().for_each(|item| item.write(out));
             }
         }
     }
 
-    pub(super) fn bulk(text: &str) -> Tree {
-        Tree::Bulk(b'$', text.into())
+    pub(super) fn bulk(text: &str) -> RespTree {
+        RespTree::Bulk(b'$', text.into())
     }
 
-    pub(super) fn integer(number: u16) -> Tree {
-        Tree::Line(b':', number.to_string().into())
+    pub(super) fn integer(number: u16) -> RespTree {
+        RespTree::Line(b':', number.to_string().into())
     }
 
     /// A text, or the digits of a number. It is empty for a null and for a list.
     pub(super) fn text(&self) -> Cow<'_, str> {
         match self {
-            Tree::Line(b'$' | b'*' | b'_', _) | Tree::List(..) => "".into(),
-            Tree::Line(_, text) | Tree::Bulk(_, text) => String::from_utf8_lossy(text),
+            RespTree::Line(b'$' | b'*' | b'_', _) | RespTree::List(..) => "".into(),
+            RespTree::Line(_, text) | RespTree::Bulk(_, text) => String::from_utf8_lossy(text),
         }
     }
 
     /// Replaces a text or a number, and keeps its type. A null becomes a text.
     pub(super) fn set(&mut self, new: &str) {
         match self {
-            Tree::Line(b'$' | b'*' | b'_', _) | Tree::List(..) => *self = Tree::bulk(new),
-            Tree::Line(_, text) | Tree::Bulk(_, text) => *text = new.into(),
+            RespTree::Line(b'$' | b'*' | b'_', _) | RespTree::List(..) => *self = RespTree::bulk(new),
+            RespTree::Line(_, text) | RespTree::Bulk(_, text) => *text = new.into(),
         }
     }
 
     /// The elements of a list; none for any other value.
-    pub(super) fn items(&self) -> &[Tree] {
+    pub(super) fn items(&self) -> &[RespTree] {
         match self {
-            Tree::List(_, items) => items,
-            Tree::Line(..) | Tree::Bulk(..) => &[],
+            RespTree::List(_, items) => items,
+            RespTree::Line(..) | RespTree::Bulk(..) => &[],
         }
     }
 
-    pub(super) fn items_mut(&mut self) -> Option<&mut Vec<Tree>> {
+    pub(super) fn items_mut(&mut self) -> Option<&mut Vec<RespTree>> {
         match self {
-            Tree::List(_, items) => Some(items),
-            Tree::Line(..) | Tree::Bulk(..) => None,
+            RespTree::List(_, items) => Some(items),
+            RespTree::Line(..) | RespTree::Bulk(..) => None,
         }
     }
 
     /// The value of a key, in a map or in a list of keys and values.
-    pub(super) fn get(&self, key: &str) -> Option<&Tree> {
-        self.items().get(self.place_of(key)? + 1)
+    pub(super) fn get(&self, key: &str) -> Option<&RespTree> {
+        self.items().get(self.index_of(key)? + 1)
     }
 
-    pub(super) fn get_mut(&mut self, key: &str) -> Option<&mut Tree> {
-        let at = self.place_of(key)?;
+    pub(super) fn get_mut(&mut self, key: &str) -> Option<&mut RespTree> {
+        let at = self.index_of(key)?;
         self.items_mut()?.get_mut(at + 1)
     }
 
     /// The text of a key's value; empty if there is none.
     pub(super) fn text_of(&self, key: &str) -> Cow<'_, str> {
-        self.get(key).map(Tree::text).unwrap_or_default()
+        self.get(key).map(RespTree::text).unwrap_or_default()
     }
 
     /// The index of a key among the elements.
-    pub(super) fn place_of(&self, key: &str) -> Option<usize> {
+    pub(super) fn index_of(&self, key: &str) -> Option<usize> {
         let mut pairs = self.items().chunks_exact(2);
         Some(2 * pairs.position(|pair| pair[0].text() == key)?)
     }
 }
 
-fn read(rest: &mut &[u8], depth: usize) -> Option<Tree> {
+fn read(rest: &mut &[u8], depth: usize) -> Option<RespTree> {
     let end = memchr::memchr(b'\n', rest)?;
     let (&kind, line) = rest[..end].strip_suffix(b"\r")?.split_first()?;
     *rest = &rest[end + 1..];
     let count = || std::str::from_utf8(line).ok()?.parse::<usize>().ok();
     match (kind, line) {
         (b'+' | b'-' | b':' | b'_' | b',' | b'#' | b'(', _) | (b'$' | b'*', b"-1") => {
-            Some(Tree::Line(kind, line.to_vec()))
+            Some(RespTree::Line(kind, line.to_vec()))
         }
         (b'$' | b'=' | b'!', _) => {
             let (text, behind) = rest.split_at_checked(count()?)?;
             *rest = behind.strip_prefix(b"\r\n")?;
-            Some(Tree::Bulk(kind, text.to_vec()))
+            Some(RespTree::Bulk(kind, text.to_vec()))
         }
         (b'*' | b'~' | b'%', _) => {
             let count = count()?.checked_mul(if kind == b'%' { 2 } else { 1 })?;
             let depth = depth.checked_sub(1)?;
             let items: Option<_> = (0..count).map(|_| read(rest, depth)).collect();
-            Some(Tree::List(kind, items?))
+            Some(RespTree::List(kind, items?))
         }
         _ => None,
     }

@@ -49,7 +49,12 @@ fn assert_take_turns(mut redisson: Driver, plain: &str, servers: &[RedisMember])
             (server.ask("PUBSUB CHANNELS") + &server.ask("PUBSUB SHARDCHANNELS")).contains(name)
         };
         wait_until("Redisson's wait", || servers.iter().any(listens));
-        assert!(redisson.answers.recv_timeout(Duration::from_millis(500)).is_err());
+        assert!(
+            redisson
+                .responses
+                .recv_timeout(Duration::from_millis(500))
+                .is_err()
+        );
         let (number, token) = (job.finish(), redisson.answer());
         // Redisson's Redlock has no token.
         assert!(token == (number + 1).to_string() || token == "locked", "{token}");
@@ -110,7 +115,7 @@ fn objects_work_as_without_a_gate_until_their_holder_is_stale() {
 /// `Driver.java`. It is killed when it is dropped.
 struct Driver {
     child: Child,
-    answers: Receiver<String>,
+    responses: Receiver<String>,
 }
 
 impl Driver {
@@ -122,9 +127,9 @@ impl Driver {
         java.args(JVM.split(' '))
             .args(["-cp", &CLASS_PATH, "Driver", kind]);
         let mut child = java.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (lines, (sender, answers)) = (BufReader::new(child.stdout.take().unwrap()).lines(), channel());
+        let (lines, (sender, responses)) = (BufReader::new(child.stdout.take().unwrap()).lines(), channel());
         std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
-        Driver { child, answers }
+        Driver { child, responses }
     }
 
     fn ask(&mut self, command: &str, name: &str) -> String {
@@ -137,7 +142,7 @@ impl Driver {
     }
 
     fn answer(&self) -> String {
-        self.answers.recv_timeout(Duration::from_secs(150)).unwrap()
+        self.responses.recv_timeout(Duration::from_secs(150)).unwrap()
     }
 
     fn finish(mut self) -> Option<i32> {

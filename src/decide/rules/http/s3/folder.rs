@@ -1,48 +1,48 @@
 //! Requests that are about all keys below a folder, or about the folder itself. A bucket is a folder too.
 
-use super::super::ids::Combination;
-use super::super::path::Segments;
-use super::super::query::Plus;
-use super::super::request::{Asked, Tried};
-use super::super::{Rule, RuleSet};
-use crate::decide::rules::Action;
-use crate::decide::rules::verdict::Objection;
+use super::super::ids::IdCombination;
+use super::super::path::PathSegments;
+use super::super::query::PlusMeaning;
+use super::super::request::{HeadMatch, RequestView};
+use super::super::{HttpRule, HttpRules};
+use crate::decide::rules::RuleAction;
+use crate::decide::rules::verdict::RuleObjection;
 
 /// The rules for the keys below a folder.
-pub(super) struct Below<'r> {
+pub(super) struct FolderRules<'r> {
     /// All that can take such a key, in order.
-    pub(super) rules: Vec<&'r Rule>,
+    pub(super) rules: Vec<&'r HttpRule>,
     /// They take every key.
-    pub(super) is_whole: bool,
+    pub(super) cover_all_keys: bool,
     /// There is such a rule, and all keys that they take have the same resources. None is denied.
-    pub(super) is_one: bool,
+    pub(super) share_resources: bool,
 }
 
 /// More segments than any pattern has.
 const ANY_DEPTH: usize = 4096;
 
-impl RuleSet {
+impl HttpRules {
     /// Makes `folder` stand for all keys below it, and compares it with the rules.
-    pub(super) fn below(&self, asked: &Asked<'_>, folder: &mut Segments) -> Below<'_> {
+    pub(super) fn rules_below(&self, view: &RequestView<'_>, folder: &mut PathSegments) -> FolderRules<'_> {
         folder.descend(ANY_DEPTH);
-        let (mut rules, mut is_whole) = (Vec::new(), false);
+        let (mut rules, mut cover_all_keys) = (Vec::new(), false);
         for rule in &self.rules {
-            let tried = rule.try_on(asked, folder);
-            rules.extend((!tried.is_ruled_out()).then_some(rule));
-            is_whole = tried == Tried::Matches;
-            if is_whole {
+            let head_match = rule.match_head(view, folder);
+            rules.extend((!head_match.is_ruled_out()).then_some(rule));
+            cover_all_keys = head_match == HeadMatch::Matches;
+            if cover_all_keys {
                 break;
             }
         }
-        let names = rules.first().and_then(|rule| rule.names_below(asked, folder));
-        let is_one = names.is_some()
+        let names = rules.first().and_then(|rule| rule.names_below(view, folder));
+        let share_resources = names.is_some()
             && rules[1..]
                 .iter()
-                .all(|rule| rule.names_below(asked, folder) == names);
-        Below {
+                .all(|rule| rule.names_below(view, folder) == names);
+        FolderRules {
             rules,
-            is_whole,
-            is_one,
+            cover_all_keys,
+            share_resources,
         }
     }
 
@@ -50,13 +50,13 @@ impl RuleSet {
     /// unless an earlier rule takes its own path. `marker` is left in the form that the rule has matched.
     pub(super) fn find_for_marker(
         &self,
-        asked: &Asked<'_>,
-        marker: &mut Segments,
-    ) -> Result<Option<&Rule>, Objection> {
-        let own = self.find(asked, marker)?;
+        view: &RequestView<'_>,
+        marker: &mut PathSegments,
+    ) -> Result<Option<&HttpRule>, RuleObjection> {
+        let own = self.find(view, marker)?;
         marker.descend(1);
         let mut earlier = self.rules.iter().take(own.map_or(usize::MAX, |own| own.index));
-        let inner = earlier.find(|rule| rule.try_on(asked, marker) == Tried::Matches);
+        let inner = earlier.find(|rule| rule.match_head(view, marker) == HeadMatch::Matches);
         if let Some(inner) = inner.filter(|rule| rule.is_named_by(marker)) {
             return Ok(Some(inner));
         }
@@ -65,23 +65,23 @@ impl RuleSet {
     }
 }
 
-impl Rule {
+impl HttpRule {
     /// Whether the folder alone gives the names of the rule's resources.
-    fn is_named_by(&self, folder: &Segments) -> bool {
+    fn is_named_by(&self, folder: &PathSegments) -> bool {
         let mut fences = self.fences.iter();
         fences.all(|fence| fence.resource.needs_only(folder.count()))
     }
 
     /// The resources of the keys below the folder that this rule takes, if they are the same for all.
-    fn names_below(&self, asked: &Asked<'_>, folder: &Segments) -> Option<Vec<String>> {
-        if self.action == Action::Deny || !self.is_named_by(folder) {
+    fn names_below(&self, view: &RequestView<'_>, folder: &PathSegments) -> Option<Vec<String>> {
+        if self.action == RuleAction::Deny || !self.is_named_by(folder) {
             return None;
         }
         let names = self.fences.iter().map(|fence| {
             let mut name = String::new();
             let filled = fence.resource.fill(
-                asked,
-                (folder, Combination::EMPTY, Plus::Space),
+                view,
+                (folder, IdCombination::EMPTY, PlusMeaning::Space),
                 self.fold_case,
                 &mut name,
             );

@@ -17,23 +17,23 @@ mod operation;
 #[cfg(test)]
 mod tests;
 
-use self::operation::{Fields, Post, only_makes};
-use super::content::Content;
-use super::path::Backslashes;
-use super::query::{self, Field, Plus};
-use super::request::{Asked, Request, split_target};
+use self::operation::{S3PostKind, S3WriteFields, only_creates};
+use super::content::RequestContent;
+use super::path::BackslashMode;
+use super::query::{self, PlusMeaning, QueryField};
+use super::request::{HttpRuleInput, RequestView, split_target};
 use super::special_fields::SpecialFields;
-use super::{Rule, RuleSet};
+use super::{HttpRule, HttpRules};
 use crate::base::Reason;
-use crate::decide::rules::Domains;
-use crate::decide::rules::verdict::{Fault, Objection, Verdict};
-use crate::decide::rules::{Action, FieldValue, Mode, Policy, Scratch};
+use crate::decide::rules::S3Domains;
+use crate::decide::rules::verdict::{ObjectionKind, RuleObjection, Verdict};
+use crate::decide::rules::{RawFieldValue, RuleAction, RuleMode, RuleScratch, UnmatchedPolicy};
 
 /// What the rules have found out about a request, beside its claims.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Judged<'r, 'a> {
+pub(crate) struct S3Extraction<'r, 'a> {
     /// The rule that the verdict belongs to.
-    pub(crate) rule: Option<&'r Rule>,
+    pub(crate) rule: Option<&'r HttpRule>,
     pub(crate) write: bool,
     /// The bucket, if it is in the host name.
     pub(crate) bucket: Option<&'a str>,
@@ -44,12 +44,12 @@ pub(crate) struct Judged<'r, 'a> {
 }
 
 /// The judgement of one request, in the making.
-struct Judge<'r, 'a, 's> {
-    rules: &'r RuleSet,
+struct S3Extractor<'r, 'a, 's> {
+    rules: &'r HttpRules,
     special: &'s SpecialFields<'a>,
-    scratch: &'s mut Scratch,
+    scratch: &'s mut RuleScratch,
     /// The first rule that takes an object, or the first of them that enforces.
-    rule: Option<&'r Rule>,
+    rule: Option<&'r HttpRule>,
     needs_keys: bool,
     /// The index of the latest key that was judged while nothing refused the request.
     key: Option<usize>,
@@ -57,30 +57,30 @@ struct Judge<'r, 'a, 's> {
     is_unmatched_with_slashes: bool,
 }
 
-impl RuleSet {
+impl HttpRules {
     /// Puts the claims of a request into the scratch. `keys` are those in the body of a `DeleteObjects`.
     pub(crate) fn extract_s3<'r, 'a>(
         &'r self,
-        domains: &Domains,
-        request: &Request<'a>,
+        domains: &S3Domains,
+        request: &HttpRuleInput<'a>,
         keys: Option<&[String]>,
-        scratch: &mut Scratch,
-    ) -> Judged<'r, 'a> {
+        scratch: &mut RuleScratch,
+    ) -> S3Extraction<'r, 'a> {
         scratch.claims.clear();
         let address = match domains.read(request.host) {
             Ok(address) => address,
             Err(detail) => {
                 scratch.claims.object(bad(detail));
-                return Judged {
+                return S3Extraction {
                     write: !self.is_safe(request.method),
-                    ..Judged::default()
+                    ..S3Extraction::default()
                 };
             }
         };
         let special = SpecialFields::of(request.fields);
-        let (path, mut asked) = self.ask(request, &special, Content::Unread);
-        asked.request.host = address.host;
-        let mut judge = Judge {
+        let (path, mut view) = self.request_view(request, &special, RequestContent::Unread);
+        view.request.host = address.host;
+        let mut extractor = S3Extractor {
             rules: self,
             special: &special,
             scratch,
@@ -89,37 +89,37 @@ impl RuleSet {
             key: None,
             is_unmatched_with_slashes: false,
         };
-        let found = judge
-            .all_readings(&asked, (address.bucket, path), keys)
-            .map(|()| judge.rule);
-        Judged {
-            write: asked.write,
-            needs_keys: judge.needs_keys,
-            key: judge.key,
+        let found = extractor
+            .all_readings(&view, (address.bucket, path), keys)
+            .map(|()| extractor.rule);
+        S3Extraction {
+            write: view.write,
+            needs_keys: extractor.needs_keys,
+            key: extractor.key,
             rule: self.conclude(found, scratch),
             bucket: address.bucket,
         }
     }
 }
 
-impl<'r> Judge<'r, '_, '_> {
+impl<'r> S3Extractor<'r, '_, '_> {
     /// SeaweedFS reads a backslash as a slash, and most stores don't. The tokens must be good for both keys.
     #[inline]
     fn all_readings(
         &mut self,
-        asked: &Asked<'_>,
-        place: (Option<&str>, &str),
+        view: &RequestView<'_>,
+        location: (Option<&str>, &str),
         keys: Option<&[String]>,
-    ) -> Result<(), Objection> {
-        self.scratch.segments.backslashes = Backslashes::Unseen;
-        self.request(asked, place, keys)?;
-        if self.scratch.segments.backslashes == Backslashes::Unseen
+    ) -> Result<(), RuleObjection> {
+        self.scratch.segments.backslashes = BackslashMode::Unseen;
+        self.request(view, location, keys)?;
+        if self.scratch.segments.backslashes == BackslashMode::Unseen
             || matches!(self.scratch.claims.verdict(), Verdict::Refuse(_))
         {
             return Ok(());
         }
-        self.scratch.segments.backslashes = Backslashes::Slashes;
-        self.request(asked, place, keys)?;
+        self.scratch.segments.backslashes = BackslashMode::Slashes;
+        self.request(view, location, keys)?;
         if !self.is_unmatched_with_slashes {
             self.scratch.claims.forget_unmatched();
         }
@@ -128,59 +128,59 @@ impl<'r> Judge<'r, '_, '_> {
 
     fn request(
         &mut self,
-        asked: &Asked<'_>,
+        view: &RequestView<'_>,
         (bucket, path): (Option<&str>, &str),
         keys: Option<&[String]>,
-    ) -> Result<(), Objection> {
+    ) -> Result<(), RuleObjection> {
         let segments = &mut self.scratch.segments;
         segments
             .read_target(bucket, path, self.rules.paths)
             .map_err(ambiguous)?;
         let is_bucket = segments.is_bucket();
-        if !asked.write {
+        if !view.write {
             return if is_bucket {
-                self.read_bucket(asked)
+                self.read_bucket(view)
             } else {
-                self.object(asked)
+                self.object(view)
             };
         }
         if segments.count() == 0 {
-            return self.object(asked);
+            return self.object(view);
         }
-        let (mut fields, query) = (Fields::of(asked), asked.query.unwrap_or_default());
+        let (mut fields, query) = (S3WriteFields::of(view), view.query.unwrap_or_default());
         if !query.is_empty() {
             fields.read_query(query).map_err(ambiguous)?;
         }
-        let has_source =
-            fields.copy_source != FieldValue::Nothing || fields.copy_source_in_query != FieldValue::Nothing;
-        let post = match asked.request.method {
+        let has_source = fields.copy_source != RawFieldValue::Nothing
+            || fields.copy_source_in_query != RawFieldValue::Nothing;
+        let post = match view.request.method {
             "POST" => fields.post(query, is_bucket).map_err(bad)?,
-            _ => Post::Other,
+            _ => S3PostKind::Other,
         };
-        if post == Post::DeleteObjects {
-            return self.delete_objects(asked, &fields, keys);
+        if post == S3PostKind::DeleteObjects {
+            return self.delete_objects(view, &fields, keys);
         }
-        if post == Post::Select {
-            return self.object(&as_read(asked));
+        if post == S3PostKind::Select {
+            return self.object(&as_read(view));
         }
         let is_folder = is_bucket || segments.is_marker();
-        if post == Post::Form || fields.hides_keys || fields.moves_source && !has_source {
+        if post == S3PostKind::Form || fields.hides_keys || fields.moves_source && !has_source {
             let bucket = segments.at(0).to_owned();
-            self.refuse_if_denied(asked)?;
+            self.refuse_if_denied(view)?;
             self.read_key(&bucket, "")?;
-            self.write_folder(&with_method(asked, "PUT"), HIDDEN_KEYS)?;
+            self.write_folder(&with_method(view, "PUT"), HIDDEN_KEYS)?;
         } else if fields.deletes_folder {
-            self.object(asked)?;
-            self.write_folder(asked, DELETES_FOLDER)?;
-        } else if is_bucket && asked.request.method == "DELETE" {
-            self.delete_bucket(asked)?;
-        } else if is_folder && !has_source && only_makes(asked, is_bucket) {
-            self.make_folder(asked)?;
+            self.object(view)?;
+            self.write_folder(view, DELETES_FOLDER)?;
+        } else if is_bucket && view.request.method == "DELETE" {
+            self.delete_bucket(view)?;
+        } else if is_folder && !has_source && only_creates(view, is_bucket) {
+            self.make_folder(view)?;
         } else {
-            self.object(asked)?;
+            self.object(view)?;
         }
         if has_source {
-            self.sources(asked, &fields)
+            self.sources(view, &fields)
         } else {
             Ok(())
         }
@@ -188,39 +188,45 @@ impl<'r> Judge<'r, '_, '_> {
 
     /// Judges the path in the scratch as one object.
     #[inline]
-    fn object(&mut self, asked: &Asked<'_>) -> Result<(), Objection> {
-        let found = self.find(asked)?;
-        self.take(found, asked)
+    fn object(&mut self, view: &RequestView<'_>) -> Result<(), RuleObjection> {
+        let found = self.find(view)?;
+        self.apply_rule(found, view)
     }
 
     #[inline]
-    fn find(&mut self, asked: &Asked<'_>) -> Result<Option<&'r Rule>, Objection> {
+    fn find(&mut self, view: &RequestView<'_>) -> Result<Option<&'r HttpRule>, RuleObjection> {
         let segments = &mut self.scratch.segments;
         match segments.is_marker() {
-            true => self.rules.find_for_marker(asked, segments),
-            false => Ok(self.rules.find(asked, segments)?),
+            true => self.rules.find_for_marker(view, segments),
+            false => Ok(self.rules.find(view, segments)?),
         }
     }
 
     #[inline]
-    fn take(&mut self, found: Option<&'r Rule>, asked: &Asked<'_>) -> Result<(), Objection> {
+    fn apply_rule(
+        &mut self,
+        found: Option<&'r HttpRule>,
+        view: &RequestView<'_>,
+    ) -> Result<(), RuleObjection> {
         // `unmatched` has had its say about the key as it is written, and this reading reaches no fence.
-        if found.is_none() && self.scratch.segments.backslashes == Backslashes::Slashes {
-            self.is_unmatched_with_slashes |= asked.write;
+        if found.is_none() && self.scratch.segments.backslashes == BackslashMode::Slashes {
+            self.is_unmatched_with_slashes |= view.write;
             return Ok(());
         }
-        let enforces = |rule: Option<&Rule>| rule.is_some_and(|rule| rule.mode == Mode::Enforce);
+        let enforces = |rule: Option<&HttpRule>| rule.is_some_and(|rule| rule.mode == RuleMode::Enforce);
         if self.rule.is_none() || enforces(found) && !enforces(self.rule) {
             self.rule = found;
         }
-        self.rules.take(found, asked, self.special, self.scratch)
+        self.rules.apply_rule(found, view, self.special, self.scratch)
     }
 
-    fn take_all(&mut self, rules: &[&'r Rule], asked: &Asked<'_>) -> Result<(), Objection> {
-        rules.iter().try_for_each(|rule| self.take(Some(rule), asked))
+    fn apply_rules(&mut self, rules: &[&'r HttpRule], view: &RequestView<'_>) -> Result<(), RuleObjection> {
+        rules
+            .iter()
+            .try_for_each(|rule| self.apply_rule(Some(rule), view))
     }
 
-    fn read_key(&mut self, bucket: &str, key: &str) -> Result<(), Objection> {
+    fn read_key(&mut self, bucket: &str, key: &str) -> Result<(), RuleObjection> {
         let segments = &mut self.scratch.segments;
         segments
             .read_key(bucket, key, self.rules.paths)
@@ -228,41 +234,41 @@ impl<'r> Judge<'r, '_, '_> {
     }
 
     /// A rule for the request's own path can deny it, also if its objects are elsewhere.
-    fn refuse_if_denied(&mut self, asked: &Asked<'_>) -> Result<(), Objection> {
-        match self.find(asked)? {
-            Some(rule) if rule.action == Action::Deny => self.take(Some(rule), asked),
+    fn refuse_if_denied(&mut self, view: &RequestView<'_>) -> Result<(), RuleObjection> {
+        match self.find(view)? {
+            Some(rule) if rule.action == RuleAction::Deny => self.apply_rule(Some(rule), view),
             _ => Ok(()),
         }
     }
 
-    fn sources(&mut self, asked: &Asked<'_>, fields: &Fields<'_>) -> Result<(), Objection> {
-        let asked = match fields.moves_source {
-            true => with_method(asked, "DELETE"),
-            false => as_read(asked),
+    fn sources(&mut self, view: &RequestView<'_>, fields: &S3WriteFields<'_>) -> Result<(), RuleObjection> {
+        let view = match fields.moves_source {
+            true => with_method(view, "DELETE"),
+            false => as_read(view),
         };
         let text = |source| match source {
-            FieldValue::Nothing => Ok(None),
-            FieldValue::Once(source) => std::str::from_utf8(source)
+            RawFieldValue::Nothing => Ok(None),
+            RawFieldValue::Once(source) => std::str::from_utf8(source)
                 .map(Some)
                 .map_err(|_| ambiguous(ODD_SOURCE)),
-            FieldValue::Twice => Err(ambiguous("x-amz-copy-source was sent twice")),
+            RawFieldValue::Twice => Err(ambiguous("x-amz-copy-source was sent twice")),
         };
         if let Some(source) = text(fields.copy_source_in_query)? {
-            let source = query::decode(source, Plus::Space).ok_or_else(|| ambiguous(ODD_SOURCE))?;
-            self.source(&asked, &source)?;
+            let source = query::decode(source, PlusMeaning::Space).ok_or_else(|| ambiguous(ODD_SOURCE))?;
+            self.source(&view, &source)?;
         }
-        text(fields.copy_source)?.map_or(Ok(()), |source| self.source(&asked, source))
+        text(fields.copy_source)?.map_or(Ok(()), |source| self.source(&view, source))
     }
 
-    fn source(&mut self, asked: &Asked<'_>, source: &str) -> Result<(), Objection> {
+    fn source(&mut self, view: &RequestView<'_>, source: &str) -> Result<(), RuleObjection> {
         let (path, segments) = (split_target(source).0, &mut self.scratch.segments);
         if segments.read_source(path, self.rules.paths).is_err() || segments.count() == 0 {
             return Err(ambiguous(ODD_SOURCE));
         }
-        let moves_folder = asked.write && (segments.is_bucket() || segments.is_marker());
-        self.object(asked)?;
+        let moves_folder = view.write && (segments.is_bucket() || segments.is_marker());
+        self.object(view)?;
         if moves_folder {
-            self.write_folder(asked, HIDDEN_KEYS)
+            self.write_folder(view, HIDDEN_KEYS)
         } else {
             Ok(())
         }
@@ -270,29 +276,31 @@ impl<'r> Judge<'r, '_, '_> {
 
     /// SeaweedFS deletes a bucket with all its keys, also if the query asks for something that it doesn't know.
     /// A rule for the bucket says who may do that.
-    fn delete_bucket(&mut self, asked: &Asked<'_>) -> Result<(), Objection> {
-        match self.find(asked)? {
-            None if self.rules.unmatched.writes == Policy::Pass => self.write_folder(asked, DELETES_BUCKET),
-            found => self.take(found, asked),
+    fn delete_bucket(&mut self, view: &RequestView<'_>) -> Result<(), RuleObjection> {
+        match self.find(view)? {
+            None if self.rules.unmatched.writes == UnmatchedPolicy::Pass => {
+                self.write_folder(view, DELETES_BUCKET)
+            }
+            found => self.apply_rule(found, view),
         }
     }
 
     fn delete_objects(
         &mut self,
-        asked: &Asked<'_>,
-        fields: &Fields<'_>,
+        view: &RequestView<'_>,
+        fields: &S3WriteFields<'_>,
         keys: Option<&[String]>,
-    ) -> Result<(), Objection> {
+    ) -> Result<(), RuleObjection> {
         if fields.is_encoded || fields.deletes_folder {
             return Err(bad(ENCODED_KEYS));
         }
         let bucket = self.scratch.segments.at(0).to_owned();
-        self.refuse_if_denied(asked)?;
+        self.refuse_if_denied(view)?;
         let Some(keys) = keys else {
             self.needs_keys = true;
             return Ok(());
         };
-        let asked = with_method(asked, "DELETE");
+        let view = with_method(view, "DELETE");
         let is_folder = |name: &str| {
             keys.iter()
                 .filter_map(|key| key.strip_prefix(name))
@@ -306,63 +314,66 @@ impl<'r> Judge<'r, '_, '_> {
             let trimmed = Some(key.trim()).filter(|trimmed| trimmed != key && !trimmed.is_empty());
             for key in [&**key].into_iter().chain(trimmed) {
                 self.read_key(&bucket, key)?;
-                let mut found = self.find(&asked)?;
+                let mut found = self.find(&view)?;
                 // s3fs deletes a folder's own name together with the keys in it.
                 if found.is_none() && is_folder(key) {
-                    found = self.rules.find_for_marker(&asked, &mut self.scratch.segments)?;
+                    found = self.rules.find_for_marker(&view, &mut self.scratch.segments)?;
                 }
-                self.take(found, &asked)?;
+                self.apply_rule(found, &view)?;
             }
         }
         Ok(())
     }
 
     /// Judges a write that can change any key below the folder in the scratch.
-    fn write_folder(&mut self, asked: &Asked<'_>, refusal: &'static str) -> Result<(), Objection> {
-        let below = self.rules.below(asked, &mut self.scratch.segments);
-        if !below.is_whole && !below.rules.is_empty() && self.rules.unmatched.writes == Policy::Deny {
-            return Err(Objection::new(Fault::Denied(refusal), None));
+    fn write_folder(&mut self, view: &RequestView<'_>, refusal: &'static str) -> Result<(), RuleObjection> {
+        let below = self.rules.rules_below(view, &mut self.scratch.segments);
+        if !below.cover_all_keys
+            && !below.rules.is_empty()
+            && self.rules.unmatched.writes == UnmatchedPolicy::Deny
+        {
+            return Err(RuleObjection::new(ObjectionKind::Denied(refusal), None));
         }
-        if !below.is_whole {
-            self.take(None, asked)?;
+        if !below.cover_all_keys {
+            self.apply_rule(None, view)?;
         }
-        if below.is_one {
-            return self.take_all(&below.rules, asked);
+        if below.share_resources {
+            return self.apply_rules(&below.rules, view);
         }
         for rule in below.rules {
             self.rule.get_or_insert(rule);
             let claims = &mut self.scratch.claims;
-            claims.object(Objection::new(Fault::Denied(refusal), Some(rule)));
-            claims.refuse_excluded(rule, &asked.request.from);
+            claims.object(RuleObjection::new(ObjectionKind::Denied(refusal), Some(rule)));
+            claims.refuse_excluded(rule, &view.request.from);
         }
         Ok(())
     }
 
     /// Tools make sure that the bucket and the folders above their objects exist. That changes no data, so it
     /// needs no rule of its own.
-    fn make_folder(&mut self, asked: &Asked<'_>) -> Result<(), Objection> {
-        if let Some(rule) = self.find(asked)? {
-            return self.take(Some(rule), asked);
+    fn make_folder(&mut self, view: &RequestView<'_>) -> Result<(), RuleObjection> {
+        if let Some(rule) = self.find(view)? {
+            return self.apply_rule(Some(rule), view);
         }
-        let below = self.rules.below(asked, &mut self.scratch.segments);
-        if below.is_one && below.is_whole {
-            return self.take_all(&below.rules, asked);
+        let below = self.rules.rules_below(view, &mut self.scratch.segments);
+        if below.share_resources && below.cover_all_keys {
+            return self.apply_rules(&below.rules, view);
         }
-        let Some(rule) = below.rules.iter().find(|rule| rule.action == Action::Fence) else {
-            return self.take(None, asked);
+        let Some(rule) = below.rules.iter().find(|rule| rule.action == RuleAction::Fence) else {
+            return self.apply_rule(None, view);
         };
         self.rules
-            .check_fields(asked, self.special, None, &mut self.scratch.claims)?;
-        self.scratch.claims.refuse_excluded(rule, &asked.request.from);
+            .check_fields(view, self.special, None, &mut self.scratch.claims)?;
+        self.scratch.claims.refuse_excluded(rule, &view.request.from);
         Ok(())
     }
 
-    fn read_bucket(&mut self, asked: &Asked<'_>) -> Result<(), Objection> {
-        let own = self.find(asked)?;
-        let prefix = match query::find(asked.query.unwrap_or_default(), "prefix") {
-            Field::Absent => Some("".into()),
-            Field::Once(text) => query::decode(text, Plus::Space),
-            Field::Unclear => None,
+    fn read_bucket(&mut self, view: &RequestView<'_>) -> Result<(), RuleObjection> {
+        let own = self.find(view)?;
+        let prefix = match query::find(view.query.unwrap_or_default(), "prefix") {
+            QueryField::Absent => Some("".into()),
+            QueryField::Once(text) => query::decode(text, PlusMeaning::Space),
+            QueryField::Unclear => None,
         };
         let prefix = prefix.ok_or_else(|| bad("the prefix was sent twice, or can be read in two ways"))?;
         // MinIO drops the slashes at the start.
@@ -371,43 +382,43 @@ impl<'r> Judge<'r, '_, '_> {
             .rsplit_once('/')
             .map(|(folder, _)| folder);
         if folder.is_none() && own.is_some() {
-            return self.take(own, asked);
+            return self.apply_rule(own, view);
         }
         let bucket = self.scratch.segments.at(0).to_owned();
         self.read_key(&bucket, folder.unwrap_or_default())?;
-        let below = self.rules.below(asked, &mut self.scratch.segments);
-        if below.is_one && (below.is_whole || folder.is_some()) {
-            return self.take_all(&below.rules, asked);
+        let below = self.rules.rules_below(view, &mut self.scratch.segments);
+        if below.share_resources && (below.cover_all_keys || folder.is_some()) {
+            return self.apply_rules(&below.rules, view);
         }
         self.read_key(&bucket, "")?;
-        self.take(own, asked)
+        self.apply_rule(own, view)
     }
 }
 
-fn with_method<'a>(asked: &Asked<'a>, method: &'a str) -> Asked<'a> {
-    Asked {
-        request: Request {
+fn with_method<'a>(view: &RequestView<'a>, method: &'a str) -> RequestView<'a> {
+    RequestView {
+        request: HttpRuleInput {
             method,
-            ..asked.request
+            ..view.request
         },
-        ..*asked
+        ..*view
     }
 }
 
-fn as_read<'a>(asked: &Asked<'a>) -> Asked<'a> {
-    Asked {
+fn as_read<'a>(view: &RequestView<'a>) -> RequestView<'a> {
+    RequestView {
         is_listeners_write: false,
         write: false,
-        ..with_method(asked, "GET")
+        ..with_method(view, "GET")
     }
 }
 
-fn bad(detail: &'static str) -> Objection {
-    Objection::new(Fault::Uncertain(Reason::BadRequest, detail), None)
+fn bad(detail: &'static str) -> RuleObjection {
+    RuleObjection::new(ObjectionKind::Uncertain(Reason::BadRequest, detail), None)
 }
 
-fn ambiguous(detail: &'static str) -> Objection {
-    Objection::new(Fault::Uncertain(Reason::AmbiguousPath, detail), None)
+fn ambiguous(detail: &'static str) -> RuleObjection {
+    RuleObjection::new(ObjectionKind::Uncertain(Reason::AmbiguousPath, detail), None)
 }
 
 const HIDDEN_KEYS: &str = "the gate can't see the keys of a form upload, an archive or a rename, and not all keys of this \

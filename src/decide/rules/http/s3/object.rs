@@ -4,32 +4,35 @@
 //! stores drop empty segments or control characters, so these begin the tail (see `url/path.rs`). Some keep objects as files, so `.`
 //! and `..` are refused, also between backslashes.
 
-use super::super::Paths;
-use super::super::path::{Backslashes, NOT_UTF8, Segments, Tail, check_segment, is_plain, percent_decoded};
-use super::Domains;
+use super::super::PathStrictness;
+use super::super::path::{
+    BackslashMode, NOT_UTF8, PathSegments, PathTail, check_segment, is_plain, percent_decoded,
+};
+use super::S3Domains;
 
-impl Domains {
+impl S3Domains {
     /// Reads the object that a host and a path name. Gives the host in path style, and whether it names only a bucket.
     pub(in crate::decide::rules::http) fn locate<'h>(
         &self,
         host: &'h str,
         path: &str,
-        into: &mut Segments,
+        into: &mut PathSegments,
     ) -> Option<(&'h str, bool)> {
         let address = self.read(host).ok()?;
-        into.read_target(address.bucket, path, Paths::Lenient).ok()?;
+        into.read_target(address.bucket, path, PathStrictness::Lenient)
+            .ok()?;
         Some((address.host, into.is_bucket()))
     }
 }
 
-impl Segments {
+impl PathSegments {
     /// Reads the path of a request. `bucket` is the one in its host name.
     #[inline]
     pub(super) fn read_target(
         &mut self,
         bucket: Option<&str>,
         path: &str,
-        paths: Paths,
+        paths: PathStrictness,
     ) -> Result<(), &'static str> {
         if !path.starts_with('/') {
             return Err("the target is not a path that starts with a slash");
@@ -47,12 +50,12 @@ impl Segments {
         if bucket.is_none() && path[..bucket_end].to_ascii_lowercase().contains("%2f") {
             return Err(ODD_BUCKET);
         }
-        self.push_decoded(path, paths == Paths::Lenient)?;
+        self.push_decoded(path, paths == PathStrictness::Lenient)?;
         self.check_and_split(paths)
     }
 
     /// Reads the source of a copy: `BUCKET/KEY`, percent-encoded, with or without a slash before it.
-    pub(super) fn read_source(&mut self, source: &str, paths: Paths) -> Result<(), &'static str> {
+    pub(super) fn read_source(&mut self, source: &str, paths: PathStrictness) -> Result<(), &'static str> {
         self.text.clear();
         // Some SDKs encode all slashes here, and some clients no spaces.
         self.push_decoded(&source.replace(' ', "%20"), true)?;
@@ -63,7 +66,12 @@ impl Segments {
     }
 
     /// Reads a key that is not encoded.
-    pub(super) fn read_key(&mut self, bucket: &str, key: &str, paths: Paths) -> Result<(), &'static str> {
+    pub(super) fn read_key(
+        &mut self,
+        bucket: &str,
+        key: &str,
+        paths: PathStrictness,
+    ) -> Result<(), &'static str> {
         self.text.clear();
         self.text.extend(["/", bucket, "/", key]);
         self.check_and_split(paths)
@@ -81,7 +89,7 @@ impl Segments {
 
     /// Makes it stand for the keys up to `depth` segments below its firm part.
     pub(super) fn descend(&mut self, depth: usize) {
-        self.tail = Some(Tail {
+        self.tail = Some(PathTail {
             least: 1,
             most: depth,
         });
@@ -103,13 +111,13 @@ impl Segments {
         Ok(())
     }
 
-    fn check_and_split(&mut self, paths: Paths) -> Result<(), &'static str> {
+    fn check_and_split(&mut self, paths: PathStrictness) -> Result<(), &'static str> {
         if self.text.contains('\\') {
-            self.meet_backslash();
+            self.handle_backslash();
         }
         let is_control = |c: char| c.is_ascii_control();
         let first_control = self.text.find(is_control);
-        if first_control.is_some() && (paths == Paths::Strict || self.text.contains('\0')) {
+        if first_control.is_some() && (paths == PathStrictness::Strict || self.text.contains('\0')) {
             return Err("the key has a control character");
         }
         let mut parts = self.text.split(['/', '\\']);
@@ -120,9 +128,9 @@ impl Segments {
     }
 
     #[cold]
-    fn meet_backslash(&mut self) {
-        if self.backslashes != Backslashes::Slashes {
-            self.backslashes = Backslashes::Seen;
+    fn handle_backslash(&mut self) {
+        if self.backslashes != BackslashMode::Slashes {
+            self.backslashes = BackslashMode::Seen;
             return;
         }
         let mut before = ' ';
@@ -133,7 +141,7 @@ impl Segments {
 
     /// The segment with the byte at `first_control` begins the tail.
     #[inline]
-    fn split(&mut self, paths: Paths, first_control: usize) -> Result<(), &'static str> {
+    fn split(&mut self, paths: PathStrictness, first_control: usize) -> Result<(), &'static str> {
         if self.text.ends_with("__XLDIR__") {
             return Err("MinIO takes a key that ends with __XLDIR__ for one that ends with a slash");
         }
@@ -146,8 +154,8 @@ impl Segments {
                 break;
             }
             // For a store that reads a backslash as a slash, a ; behind it is an ordinary character.
-            if (!is_empty || paths == Paths::Strict || self.firm.is_empty())
-                && self.backslashes != Backslashes::Slashes
+            if (!is_empty || paths == PathStrictness::Strict || self.firm.is_empty())
+                && self.backslashes != BackslashMode::Slashes
             {
                 check_segment(&bytes[start..end])?;
             }

@@ -3,17 +3,17 @@
 use httparse::Header;
 use memchr::memmem;
 
-use super::super::query::{self, Field, Plus};
-use super::super::request::Asked;
+use super::super::query::{self, PlusMeaning, QueryField};
+use super::super::request::RequestView;
 use crate::base::field::same_variable;
-use crate::decide::rules::FieldValue;
+use crate::decide::rules::RawFieldValue;
 
 /// The header fields and query fields of a write that change which objects it touches.
 #[derive(Default)]
-pub(super) struct Fields<'a> {
-    pub(super) copy_source: FieldValue<'a>,
+pub(super) struct S3WriteFields<'a> {
+    pub(super) copy_source: RawFieldValue<'a>,
     /// The same in the query, where it is encoded once more.
-    pub(super) copy_source_in_query: FieldValue<'a>,
+    pub(super) copy_source_in_query: RawFieldValue<'a>,
     /// Tigris removes the source of the copy.
     pub(super) moves_source: bool,
     /// The write also changes keys that the gate doesn't see: an archive that MinIO unpacks, or the source of
@@ -28,7 +28,7 @@ pub(super) struct Fields<'a> {
 
 /// What a POST does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Post {
+pub(super) enum S3PostKind {
     DeleteObjects,
     /// An upload whose key is in its body.
     Form,
@@ -38,18 +38,18 @@ pub(super) enum Post {
     Other,
 }
 
-impl<'a> Fields<'a> {
+impl<'a> S3WriteFields<'a> {
     #[inline]
-    pub(super) fn of(asked: &Asked<'a>) -> Fields<'a> {
-        let (mut found, is_post) = (Fields::default(), asked.request.method == "POST");
-        for field in asked.request.fields {
+    pub(super) fn of(view: &RequestView<'a>) -> S3WriteFields<'a> {
+        let (mut found, is_post) = (S3WriteFields::default(), view.request.method == "POST");
+        for field in view.request.fields {
             let (name, value) = (field.name, field.value);
             let is = |known: &str| name.len() == known.len() && same_variable(name, known);
             match name.as_bytes() {
                 [b'x' | b'X', .., b'6'] if is_post && is("x-amz-content-sha256") => {
                     found.is_encoded |= value.starts_with(b"STREAMING-");
                 }
-                _ if may_be_extension(name) => found.note_extension(name, value, false),
+                _ if may_be_extension(name) => found.record_extension(name, value, false),
                 [b'c' | b'C', ..] if is_post && is("content-type") => {
                     found.is_form |=
                         memmem::find(&value.to_ascii_lowercase(), b"multipart/form-data").is_some();
@@ -61,7 +61,7 @@ impl<'a> Fields<'a> {
             }
         }
         // Wasabi renames a key, or all keys with a prefix.
-        found.hides_keys |= asked.request.method == "MOVE";
+        found.hides_keys |= view.request.method == "MOVE";
         found
     }
 
@@ -74,14 +74,15 @@ impl<'a> Fields<'a> {
         for pair in query.split('&') {
             for piece in pair.split(';') {
                 let (name, value) = piece.split_once('=').unwrap_or((piece, ""));
-                let name = query::decode(name, Plus::Space).ok_or("the query has a bad percent-encoding")?;
+                let name =
+                    query::decode(name, PlusMeaning::Space).ok_or("the query has a bad percent-encoding")?;
                 let is = |known: &str| name.eq_ignore_ascii_case(known);
                 if is("uploadId") || is("versionId") {
                     check_id(pair)?;
                 } else if is("renameObject") || is("rename") {
                     self.hides_keys = true;
                 } else if may_be_extension(&name) {
-                    self.note_extension(&name, value.as_bytes(), true);
+                    self.record_extension(&name, value.as_bytes(), true);
                 }
             }
         }
@@ -89,7 +90,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Notes a field `x-VENDOR-…`. Many stores have the fields of Amazon also under their own name.
-    fn note_extension(&mut self, name: &str, value: &'a [u8], in_query: bool) {
+    fn record_extension(&mut self, name: &str, value: &'a [u8], in_query: bool) {
         let word = name
             .splitn(3, |c: char| !c.is_ascii_alphanumeric())
             .nth(2)
@@ -106,25 +107,27 @@ impl<'a> Fields<'a> {
     }
 
     /// MinIO runs the operations of a bucket also for the path of an object in it.
-    pub(super) fn post(&self, query: &str, is_bucket: bool) -> Result<Post, &'static str> {
-        let has = |name| matches!(query::find(query, name), Field::Once(_));
+    pub(super) fn post(&self, query: &str, is_bucket: bool) -> Result<S3PostKind, &'static str> {
+        let has = |name| matches!(query::find(query, name), QueryField::Once(_));
         match query::find(query, "delete") {
             // The type of a multipart upload is that of its object.
-            _ if self.is_form && (is_bucket || !has("uploads") && !has("uploadId")) => Ok(Post::Form),
-            Field::Once(_) if is_bucket => Ok(Post::DeleteObjects),
-            Field::Once(_) | Field::Unclear => {
+            _ if self.is_form && (is_bucket || !has("uploads") && !has("uploadId")) => Ok(S3PostKind::Form),
+            QueryField::Once(_) if is_bucket => Ok(S3PostKind::DeleteObjects),
+            QueryField::Once(_) | QueryField::Unclear => {
                 Err("stores differ on whether this is a DeleteObjects; send that as POST /BUCKET?delete")
             }
-            Field::Absent if is_bucket && !has_other(query, &[]) => Ok(Post::Form),
-            Field::Absent if !is_bucket && has("select") && !has_other(query, &["select", "select-type"]) => {
-                Ok(Post::Select)
+            QueryField::Absent if is_bucket && !has_other(query, &[]) => Ok(S3PostKind::Form),
+            QueryField::Absent
+                if !is_bucket && has("select") && !has_other(query, &["select", "select-type"]) =>
+            {
+                Ok(S3PostKind::Select)
             }
-            Field::Absent => Ok(Post::Other),
+            QueryField::Absent => Ok(S3PostKind::Other),
         }
     }
 }
 
-/// A quick test that most fields fail, and that all names of [`Fields::note_extension`] pass.
+/// A quick test that most fields fail, and that all names of [`S3WriteFields::record_extension`] pass.
 #[inline]
 fn may_be_extension(name: &str) -> bool {
     name.len() >= 12
@@ -141,7 +144,7 @@ fn may_be_extension(name: &str) -> bool {
 
 /// SeaweedFS makes a path of the ID of an upload or a version, so `ID/../../table` names another folder.
 fn check_id(pair: &str) -> Result<(), &'static str> {
-    match query::decode(pair, Plus::Space) {
+    match query::decode(pair, PlusMeaning::Space) {
         Some(pair) if pair.split(['=', '/', '\\']).all(|part| part != "..") => Ok(()),
         _ => Err(
             "an uploadId or a versionId has a .. segment or a bad encoding; send the ID that the store has given",
@@ -151,7 +154,7 @@ fn check_id(pair: &str) -> Result<(), &'static str> {
 
 /// Whether a request for a bucket or a folder asks for no more than to make it. With `x-minio-force-create`, for
 /// example, MinIO resets the settings of a bucket that exists.
-pub(super) fn only_makes(asked: &Asked<'_>, is_bucket: bool) -> bool {
+pub(super) fn only_creates(view: &RequestView<'_>, is_bucket: bool) -> bool {
     let is_harmless = |field: &Header<'_>| {
         let name = field.name.to_ascii_lowercase().replace('_', "-");
         match name.strip_prefix("x-amz-") {
@@ -163,10 +166,10 @@ pub(super) fn only_makes(asked: &Asked<'_>, is_bucket: bool) -> bool {
             None => !name.starts_with("x-minio-"),
         }
     };
-    let request = &asked.request;
+    let request = &view.request;
     request.method == "PUT"
         && request.fields.iter().all(is_harmless)
-        && !has_other(asked.query.unwrap_or_default(), &[])
+        && !has_other(view.query.unwrap_or_default(), &[])
 }
 
 /// Whether the query has more than these fields, a signature and the SDK's name for the operation.

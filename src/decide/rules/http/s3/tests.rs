@@ -3,46 +3,47 @@
 use std::sync::Arc;
 
 use super::super::tests::{field, request, rule, set};
-use super::Domains;
+use super::S3Domains;
 use crate::decide::rules::verdict::Verdict;
 use crate::decide::rules::{
-    Action, Former, Guards, LockNames, Mode, Paths, Policy, Rule, RuleSet, Scratch, take_over,
+    FormerRules, HttpRule, HttpRules, LockMappings, LockNames, PathStrictness, RuleAction, RuleMode,
+    RuleScratch, UnmatchedPolicy, take_over,
 };
 
-fn lenient(rules: Vec<Rule>) -> RuleSet {
-    let guards = Guards::new([LockNames::parse("table/{t}", "tables/{t}").unwrap()]);
-    RuleSet {
-        paths: Paths::Lenient,
-        former: Former::under(Arc::new(guards)),
+fn lenient(rules: Vec<HttpRule>) -> HttpRules {
+    let guards = LockMappings::new([LockNames::parse("table/{t}", "tables/{t}").unwrap()]);
+    HttpRules {
+        paths: PathStrictness::Lenient,
+        former: FormerRules::with_guards(Arc::new(guards)),
         ..set(rules)
     }
 }
 
-fn only(path: &str, resource: &str) -> RuleSet {
+fn only(path: &str, resource: &str) -> HttpRules {
     lenient(vec![rule(path, resource)])
 }
 
-fn table_rule() -> Rule {
+fn table_rule() -> HttpRule {
     rule("/lake/{table}/{*key}", "table/{table}")
 }
 
-fn tables() -> RuleSet {
+fn tables() -> HttpRules {
     lenient(vec![table_rule()])
 }
 
-fn buckets() -> RuleSet {
+fn buckets() -> HttpRules {
     only("/{bucket}/{*key}", "bucket/{bucket}")
 }
 
-fn denial(path: &str) -> Rule {
+fn denial(path: &str) -> HttpRule {
     let mut denial = rule(path, "none");
-    (denial.terms.action, denial.fences) = (Action::Deny, Box::default());
+    (denial.terms.action, denial.fences) = (RuleAction::Deny, Box::default());
     denial
 }
 
 /// The verdict in words. `head` is `METHOD [HOST]TARGET`, with a field on each further line. Unless it has a
 /// token, it gets the token 7.
-fn judge(rules: &RuleSet, head: &str, keys: Option<&[&str]>) -> String {
+fn judge(rules: &HttpRules, head: &str, keys: Option<&[&str]>) -> String {
     let mut lines = head.lines();
     let (method, url) = lines.next().unwrap().split_once(' ').unwrap();
     let (host, target) = url.split_at(url.find('/').unwrap());
@@ -51,7 +52,7 @@ fn judge(rules: &RuleSet, head: &str, keys: Option<&[&str]>) -> String {
     let fields: Vec<_> = fields.map(field).collect();
     let request = request(method, host, target, &fields);
     let keys: Option<Vec<String>> = keys.map(|keys| keys.iter().map(|key| (*key).to_owned()).collect());
-    let (domains, mut scratch) = (Domains::new(vec!["s3.test".into()]), Scratch::default());
+    let (domains, mut scratch) = (S3Domains::new(vec!["s3.test".into()]), RuleScratch::default());
     let judged = rules.extract_s3(&domains, &request, keys.as_deref(), &mut scratch);
     let claims = scratch.claims.all().map(|claim| {
         let kind = if claim.write { "" } else { "read " };
@@ -70,7 +71,7 @@ fn judge(rules: &RuleSet, head: &str, keys: Option<&[&str]>) -> String {
 }
 
 #[track_caller]
-fn check(rules: &RuleSet, cases: &[(&str, &str)]) {
+fn check(rules: &HttpRules, cases: &[(&str, &str)]) {
     for (head, wanted) in cases {
         assert_eq!(judge(rules, head, None), *wanted, "{head}");
     }
@@ -273,7 +274,7 @@ fn a_write_with_hidden_keys_needs_one_resource_for_all_of_them() {
         "PUT /lake/t/a?renameObject\nx-amz-rename-source: /u/a",
     ];
     let mut open = tables();
-    open.unmatched.writes = Policy::Pass;
+    open.unmatched.writes = UnmatchedPolicy::Pass;
     let with_denial = lenient(vec![
         denial("/lake/old/{*key}"),
         rule("/{bucket}/{*key}", "{bucket}"),
@@ -298,10 +299,10 @@ fn a_write_with_hidden_keys_needs_one_resource_for_all_of_them() {
         ],
     );
     let mut observed = table_rule();
-    observed.terms.mode = Mode::Observe;
+    observed.terms.mode = RuleMode::Observe;
     let mut rules = lenient(vec![observed]);
     check(&rules, &[(form, "not-allowed")]);
-    rules.unmatched.writes = Policy::Pass;
+    rules.unmatched.writes = UnmatchedPolicy::Pass;
     check(&rules, &[(form, "")]);
 }
 

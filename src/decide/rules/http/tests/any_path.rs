@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{TOKEN, ask, put, rule, set};
-use crate::decide::rules::{Paths, Pattern, Rule, RuleSet, take_over};
+use crate::decide::rules::{HttpRule, HttpRules, PathPattern, PathStrictness, take_over};
 
 const ODD: [&str; 12] = [
     "//",
@@ -20,16 +20,16 @@ const ODD: [&str; 12] = [
     "/%FF",
 ];
 
-fn without_path(resource: &str) -> Rule {
-    Rule {
-        path: Pattern::any(),
+fn without_path(resource: &str) -> HttpRule {
+    HttpRule {
+        path: PathPattern::any(),
         ..rule("/", resource)
     }
 }
 
-fn lenient(rules: Vec<Rule>) -> RuleSet {
-    RuleSet {
-        paths: Paths::Lenient,
+fn lenient(rules: Vec<HttpRule>) -> HttpRules {
+    HttpRules {
+        paths: PathStrictness::Lenient,
         ..set(rules)
     }
 }

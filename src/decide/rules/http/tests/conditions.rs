@@ -1,32 +1,33 @@
 //! Rules with conditions on host, header fields and query fields.
 
-use super::{Scratch, TOKEN, ask, ask_at, field, refusal_binds, request, rule, set, xorshift};
+use super::{RuleScratch, TOKEN, ask, ask_at, field, refusal_binds, request, rule, set, xorshift};
 use crate::decide::rules::{
-    Action, AnyRule, Conditions, HostPattern, Mode, Policy, Rule, RuleSet, Tried, ValuePattern,
+    AnyRule, HeadMatch, HostPattern, HttpRule, HttpRules, RequestConditions, RuleAction, RuleMode,
+    UnmatchedPolicy, ValuePattern,
 };
 
-fn conditions(hosts: &[&str], headers: &[(&str, &str)], query: &[(&str, &str)]) -> Conditions {
+fn conditions(hosts: &[&str], headers: &[(&str, &str)], query: &[(&str, &str)]) -> RequestConditions {
     let pairs = |pairs: &[(&str, &str)]| {
         let read = |(name, value): &(&str, &str)| ((*name).into(), ValuePattern::parse(value).unwrap());
         pairs.iter().map(read).collect()
     };
-    Conditions {
+    RequestConditions {
         hosts: hosts.iter().map(|h| HostPattern::parse(h).unwrap()).collect(),
         headers: pairs(headers),
         query: pairs(query),
     }
 }
 
-fn on_query(query: &[(&str, &str)]) -> Conditions {
+fn on_query(query: &[(&str, &str)]) -> RequestConditions {
     conditions(&[], &[], query)
 }
 
-fn with(rule: Rule, conditions: Conditions) -> Rule {
-    Rule { conditions, ..rule }
+fn with(rule: HttpRule, conditions: RequestConditions) -> HttpRule {
+    HttpRule { conditions, ..rule }
 }
 
 /// Resources are `first/…` if the conditions hold, and otherwise `second/…`.
-fn two(conditions: Conditions) -> RuleSet {
+fn two(conditions: RequestConditions) -> HttpRules {
     set(vec![
         with(rule("/{a}", "first/{a}"), conditions),
         rule("/{a}", "second/{a}"),
@@ -146,7 +147,7 @@ fn conditions_hold_for_reads_too() {
     assert_eq!(ask(&rules, "GET", "/x?list&list", &[]), "bad-request");
     // A rule can only match an ambiguous path if its conditions hold.
     let mut alone = set(vec![with(rule("/locked/{a}", "x"), on_query(&[("list", "")]))]);
-    alone.unmatched.writes = Policy::Pass;
+    alone.unmatched.writes = UnmatchedPolicy::Pass;
     for (target, verdict) in [
         ("/locked//a", "pass"),
         ("/locked//a?list", "ambiguous-path"),
@@ -172,7 +173,7 @@ fn a_rule_with_fold_case_ignores_the_letter_case_of_values() {
 #[test]
 fn a_denying_rule_refuses_writes_and_leaves_reads_to_the_next_rule() {
     let mut denying = with(rule("/{a}", "x"), on_query(&[("delete", "")]));
-    denying.terms.action = Action::Deny;
+    denying.terms.action = RuleAction::Deny;
     denying.fences = [].into();
     denying.methods = Some(["POST".into()].into());
     let mut rules = set(vec![denying, rule("/{a}", "second/{a}")]);
@@ -190,14 +191,14 @@ fn a_denying_rule_refuses_writes_and_leaves_reads_to_the_next_rule() {
             "{method} {target}"
         );
     }
-    rules.unmatched.writes = Policy::Pass;
+    rules.unmatched.writes = UnmatchedPolicy::Pass;
     assert_eq!(ask(&rules, "POST", "/x?delete", &[]), "not-allowed");
 }
 
 #[test]
 fn an_unclear_request_is_refused_even_by_an_observing_rule() {
     let mut observing = with(rule("/{a}", "first/{a}"), on_query(&[("list", "")]));
-    observing.terms.mode = Mode::Observe;
+    observing.terms.mode = RuleMode::Observe;
     observing.methods = Some(["PUT".into()].into());
     let rules = set(vec![observing, rule("/{a}", "second/{a}")]);
     for (method, target) in [("PUT", "/x?list&list"), ("put", "/x?list")] {
@@ -213,14 +214,14 @@ fn a_trace_names_the_first_condition_that_does_not_hold() {
     )]);
     let both = [("A", ""), ("B", "b")].map(field);
     for (host, fields, target, wanted) in [
-        ("other", &both[..], "/x?q", Tried::OtherHost),
-        ("store.test", &both[..1], "/x?q", Tried::OtherHeader(1)),
-        ("store.test", &both, "/x", Tried::OtherQuery(0)),
-        ("store.test", &both, "/x?q", Tried::Matches),
-        ("store.test", &both, "/y/x", Tried::OtherPath),
+        ("other", &both[..], "/x?q", HeadMatch::OtherHost),
+        ("store.test", &both[..1], "/x?q", HeadMatch::OtherHeader(1)),
+        ("store.test", &both, "/x", HeadMatch::OtherQuery(0)),
+        ("store.test", &both, "/x?q", HeadMatch::Matches),
+        ("store.test", &both, "/y/x", HeadMatch::OtherPath),
     ] {
         let request = request("PUT", host, target, fields);
-        let trace = rules.trace(&request, &mut Scratch::default());
+        let trace = rules.trace(&request, &mut RuleScratch::default());
         assert_eq!(trace[0].1, wanted, "{host} {target}");
     }
 }
@@ -244,7 +245,7 @@ fn a_rule_with_conditions_covers_only_rules_with_narrower_ones() {
     assert!(query.covers(&asks(&[], &[], &[("delete", "1")])));
     assert!(!query.covers(&asks(&[], &[], &[("Delete", "1")])) && !query.covers(&plain()));
     let mut denying = plain();
-    (denying.terms.action, denying.fences) = (Action::Deny, [].into());
+    (denying.terms.action, denying.fences) = (RuleAction::Deny, [].into());
     assert!(!denying.covers(&plain()), "reads go past it");
 }
 

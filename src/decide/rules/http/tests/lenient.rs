@@ -1,11 +1,11 @@
 //! `paths: lenient`: empty segments and encoded slashes are accepted only if no rule looks at them.
 
 use super::{ask, backend_reads, put, rule, set, xorshift};
-use crate::decide::rules::{Paths, Pattern, Policy, RuleSet};
+use crate::decide::rules::{HttpRules, PathPattern, PathStrictness, UnmatchedPolicy};
 
-fn lenient(patterns: &[(&str, &str)]) -> RuleSet {
+fn lenient(patterns: &[(&str, &str)]) -> HttpRules {
     let mut rules = set(patterns.iter().map(|(path, name)| rule(path, name)).collect());
-    rules.paths = Paths::Lenient;
+    rules.paths = PathStrictness::Lenient;
     rules
 }
 
@@ -57,14 +57,14 @@ fn segments_that_name_nothing_may_be_ambiguous() {
         assert_eq!(put(&named, target), "ambiguous-path", "{target}");
     }
     let mut any = lenient(&[("/{*all}", "all")]);
-    any.rules[0].path = Pattern::any();
+    any.rules[0].path = PathPattern::any();
     assert_eq!(put(&any, "/a%2Fb//"), "all=7");
 }
 
 #[test]
 fn a_rule_that_fits_no_reading_does_not_match() {
     let mut rules = lenient(&[("/locks/{name}", "lock/{name}")]);
-    rules.unmatched.writes = Policy::Pass;
+    rules.unmatched.writes = UnmatchedPolicy::Pass;
     for (target, verdict) in [
         ("/free//x", "pass"),
         ("/free%2Fx", "ambiguous-path"),
@@ -104,7 +104,7 @@ fn no_backend_reads_another_resource_than_the_gate() {
         "%5C", "/a", "/k",
     ];
     let mut rules = lenient(&[("/locked/{key}/{*rest}", "locked/{key}")]);
-    rules.unmatched.writes = Policy::Pass;
+    rules.unmatched.writes = UnmatchedPolicy::Pass;
     let mut random = xorshift(0x2545_f491_4f6c_dd1d);
     let (mut fenced, mut loose, mut passed) = (0, 0, 0);
     for round in 0..60_000 {

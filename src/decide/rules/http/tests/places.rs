@@ -2,10 +2,10 @@
 
 use super::{ask, fence, rule, set};
 use crate::base::TokenFormat;
-use crate::decide::rules::{AnyRule, Missing, Policy, Rule, RuleSet};
+use crate::decide::rules::{AnyRule, HttpRule, HttpRules, MissingTokenPolicy, UnmatchedPolicy};
 
 /// A rule with two fences: one for the request's path, and one for the path in a header field.
-fn rename(pattern: &str, field: &str) -> Rule {
+fn rename(pattern: &str, field: &str) -> HttpRule {
     let mut both = rule(pattern, "share/{share}");
     let mut there = both.fences[0].clone();
     there.path_from = Some(field.into());
@@ -13,7 +13,7 @@ fn rename(pattern: &str, field: &str) -> Rule {
     both
 }
 
-fn shares() -> RuleSet {
+fn shares() -> HttpRules {
     let mut moves = rename("/{share}/{*rest}", "Destination");
     moves.methods = Some(["MOVE".into(), "COPY".into()].into());
     set(vec![
@@ -23,7 +23,7 @@ fn shares() -> RuleSet {
     ])
 }
 
-fn moved(rules: &RuleSet, target: &str, destinations: &[&str]) -> String {
+fn moved(rules: &HttpRules, target: &str, destinations: &[&str]) -> String {
     let mut fields = vec![("Fencing-Token", "7")];
     fields.extend(destinations.iter().map(|value| ("destination", *value)));
     ask(rules, "MOVE", target, &fields)
@@ -69,7 +69,7 @@ fn a_move_claims_the_resources_of_both_paths() {
 #[test]
 fn a_second_path_is_checked_even_if_unmatched_writes_pass() {
     let mut rules = shares();
-    rules.unmatched.writes = Policy::Pass;
+    rules.unmatched.writes = UnmatchedPolicy::Pass;
     assert_eq!(moved(&rules, "/a/k", &["/b"]), "unmatched-write");
     assert_eq!(moved(&rules, "/b", &["/a/k"]), "unmatched-write");
     assert_eq!(moved(&rules, "/b", &["/c"]), "pass");
@@ -100,7 +100,7 @@ fn every_resource_of_the_second_path_must_be_claimed() {
     let mut rule = rename("/{share}/{dir}/{*rest}", "Destination");
     let dir = fence("dir/{dir}", "Dir-Token", TokenFormat::Integer, &rule.path);
     rule.fences = [rule.fences[0].clone(), dir, rule.fences[1].clone()].into();
-    rule.terms.missing = Missing::Pass;
+    rule.terms.missing = MissingTokenPolicy::Pass;
     let rules = set(vec![rule]);
     assert_eq!(
         moved(&rules, "/a/d/k", &["/b/d/k"]),

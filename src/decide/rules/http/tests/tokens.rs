@@ -1,9 +1,9 @@
 //! Tokens in one of several header fields, in a query field, in a cookie, or in a part of a longer value.
 
 use super::{ask, rule, set};
-use crate::decide::rules::{Carrier, RuleSet, TokenPattern, TokenSource};
+use crate::decide::rules::{HttpRules, HttpTokenCarrier, TokenPattern, TokenSource};
 
-fn from(carrier: Carrier, pattern: Option<&str>) -> RuleSet {
+fn from(carrier: HttpTokenCarrier, pattern: Option<&str>) -> HttpRules {
     let mut one = rule("/orders/{id}", "orders/{id}");
     one.fences[0].token = TokenSource {
         carrier,
@@ -12,11 +12,11 @@ fn from(carrier: Carrier, pattern: Option<&str>) -> RuleSet {
     set(vec![one])
 }
 
-fn header(names: &[&str]) -> Carrier {
-    Carrier::Header(names.iter().map(|name| (*name).into()).collect())
+fn header(names: &[&str]) -> HttpTokenCarrier {
+    HttpTokenCarrier::Header(names.iter().map(|name| (*name).into()).collect())
 }
 
-fn put(rules: &RuleSet, target: &str, fields: &[(&str, &str)]) -> String {
+fn put(rules: &HttpRules, target: &str, fields: &[(&str, &str)]) -> String {
     ask(rules, "PUT", target, fields)
 }
 
@@ -39,7 +39,7 @@ fn a_request_may_have_only_one_of_several_header_fields() {
 
 #[test]
 fn a_token_in_the_query_has_the_exact_name_and_comes_once() {
-    let rules = from(Carrier::Query("fence".into()), None);
+    let rules = from(HttpTokenCarrier::Query("fence".into()), None);
     for (query, verdict) in [
         ("fence=7", "orders/1=7"),
         ("a=%zz&fence=7&b;c", "orders/1=7"),
@@ -73,7 +73,7 @@ fn a_token_in_the_query_has_the_exact_name_and_comes_once() {
 
 #[test]
 fn a_token_in_a_cookie_has_the_exact_name_and_comes_once() {
-    let rules = from(Carrier::Cookie("fence".into()), None);
+    let rules = from(HttpTokenCarrier::Cookie("fence".into()), None);
     for (cookies, verdict) in [
         (&["fence=7"][..], "orders/1=7"),
         (&["a=1; fence=7;b", "c=2"], "orders/1=7"),
@@ -140,9 +140,9 @@ fn a_pattern_takes_the_token_out_of_a_longer_value() {
     );
     let optional = from(header(&["T"]), Some(r"token(?:=(\d+))?"));
     assert_eq!(put(&optional, "/orders/1", &[("T", "token")]), "malformed-token");
-    let query = from(Carrier::Query("t".into()), Some(r"^v1-(\d+)$"));
+    let query = from(HttpTokenCarrier::Query("t".into()), Some(r"^v1-(\d+)$"));
     assert_eq!(put(&query, "/orders/1?t=v1%2D7", &[]), "orders/1=7");
-    let cookie = from(Carrier::Cookie("t".into()), Some(r"^v1-(\d+)$"));
+    let cookie = from(HttpTokenCarrier::Cookie("t".into()), Some(r"^v1-(\d+)$"));
     assert_eq!(put(&cookie, "/orders/1", &[("Cookie", "t=v1-7")]), "orders/1=7");
 }
 

@@ -1,20 +1,20 @@
 //! The name of a resource, filled in with the captures of a Redis key.
 
-use super::{Captured, KeyPattern};
+use super::{KeyCaptures, KeyPattern};
 use crate::decide::rules::fold::fold;
-use crate::decide::rules::pieces::{Piece, list_captures, split};
-use crate::decide::rules::redis::short::is_ascii;
-use crate::decide::rules::{Shape, ShapePart};
+use crate::decide::rules::redis::short_bytes::is_ascii;
+use crate::decide::rules::template_syntax::{TemplatePiece, list_captures, split};
+use crate::decide::rules::{NameShape, ShapePart};
 
 /// How a rule names its resource.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeyTemplate {
     text: Box<str>,
-    parts: Box<[NamePart]>,
+    parts: Box<[KeyTemplatePart]>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum NamePart {
+enum KeyTemplatePart {
     Text(Box<str>),
     Capture(usize),
 }
@@ -26,8 +26,8 @@ impl KeyTemplate {
     /// What is wrong, and how to write it.
     pub fn parse(text: &str, pattern: Option<&KeyPattern>) -> Result<KeyTemplate, String> {
         let parts = split(text)?.into_iter().map(|piece| match piece {
-            Piece::Text(text) => Ok(NamePart::Text(text.into())),
-            Piece::Hole(name) => index_of(name, pattern).map(NamePart::Capture),
+            TemplatePiece::Text(text) => Ok(KeyTemplatePart::Text(text.into())),
+            TemplatePiece::Placeholder(name) => index_of(name, pattern).map(KeyTemplatePart::Capture),
         });
         Ok(KeyTemplate {
             text: text.into(),
@@ -43,13 +43,13 @@ impl KeyTemplate {
 
     /// The names that the template can give.
     #[must_use]
-    pub fn shape(&self) -> Shape {
+    pub fn shape(&self) -> NameShape {
         let parts = self.parts.iter().map(|part| match part {
-            NamePart::Text(text) => ShapePart::Text(text.clone()),
+            KeyTemplatePart::Text(text) => ShapePart::Text(text.clone()),
             // A capture can have slashes.
-            NamePart::Capture(_) => ShapePart::Any,
+            KeyTemplatePart::Capture(_) => ShapePart::Any,
         });
-        Shape::new(&self.text, parts)
+        NameShape::new(&self.text, parts)
     }
 
     /// Appends the resource's name to `into`. Bytes that are not UTF-8 are written as `\xNN`. So two keys can
@@ -58,15 +58,15 @@ impl KeyTemplate {
     pub(in crate::decide::rules::redis) fn fill(
         &self,
         key: &[u8],
-        captured: &Captured,
+        captured: &KeyCaptures,
         fold_case: bool,
         into: &mut String,
     ) {
         let start = into.len();
         for part in &self.parts {
             match part {
-                NamePart::Text(text) => into.push_str(text),
-                NamePart::Capture(index) => {
+                KeyTemplatePart::Text(text) => into.push_str(text),
+                KeyTemplatePart::Capture(index) => {
                     let place = captured.get(*index).cloned().unwrap_or_default();
                     push_readable(&key[place], into);
                 }
@@ -106,10 +106,10 @@ fn index_of(name: &str, pattern: Option<&KeyPattern>) -> Result<usize, String> {
     found.ok_or_else(|| {
         let known = list_captures(&pattern.text, pattern.captures.iter());
         let tag = format!("{{{{{name}}}}}");
-        let cure = match pattern.text.contains(&tag) {
+        let hint = match pattern.text.contains(&tag) {
             true => format!("; {tag} is a hash tag with fixed text, and {{{tag}}} is one with a capture"),
             false => String::new(),
         };
-        format!("{{{name}}} is not in the rule's keys: {known}{cure}")
+        format!("{{{name}}} is not in the rule's keys: {known}{hint}")
     })
 }

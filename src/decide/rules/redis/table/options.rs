@@ -2,20 +2,20 @@
 //! answer to `COMMAND GETKEYS` can be wrong too: both can take a key or a value for the name of an option, or
 //! miss a repeated option. So the options are read here in the same way as the command itself reads them.
 
-use super::{Access, Places};
+use super::{KeyAccess, KeyPositions};
 
 /// The options of one command.
-pub(super) struct Options {
+pub(super) struct CommandOptions {
     /// The key that stands before the options.
-    first_key: Option<(usize, Access)>,
+    first_key: Option<(usize, KeyAccess)>,
     /// The index of the first option.
     from: usize,
-    known: &'static [(&'static str, Follows)],
+    known: &'static [(&'static str, OptionArguments)],
 }
 
 /// What follows the name of an option.
 #[derive(Clone, Copy)]
-enum Follows {
+enum OptionArguments {
     /// This many words that are not keys.
     Values(usize),
     /// A key that the command overwrites.
@@ -26,21 +26,21 @@ enum Follows {
     Keys,
 }
 
-use Follows::{Destination, Keys, KeysAndIds, Values};
+use OptionArguments::{Destination, Keys, KeysAndIds, Values};
 
-impl Options {
+impl CommandOptions {
     /// The options of the command with this name, if it is one of these commands.
-    pub(super) fn of(name: &str) -> Option<Options> {
+    pub(super) fn of(name: &str) -> Option<CommandOptions> {
         let (first_key, from, known) = match name {
-            "sort" => (Some((1, Access::Read)), 2, SORT),
-            "georadius" => (Some((1, Access::Read)), 6, GEORADIUS),
-            "georadiusbymember" => (Some((1, Access::Read)), 5, GEORADIUS),
+            "sort" => (Some((1, KeyAccess::Read)), 2, SORT),
+            "georadius" => (Some((1, KeyAccess::Read)), 6, GEORADIUS),
+            "georadiusbymember" => (Some((1, KeyAccess::Read)), 5, GEORADIUS),
             // With COPY the key stays as it is here, but it is written on the other server.
-            "migrate" => (Some((3, Access::Write)), 6, MIGRATE),
+            "migrate" => (Some((3, KeyAccess::Write)), 6, MIGRATE),
             "xreadgroup" => (None, 1, XREADGROUP),
             _ => return None,
         };
-        Some(Options {
+        Some(CommandOptions {
             first_key,
             from,
             known,
@@ -48,8 +48,8 @@ impl Options {
     }
 
     /// The keys of a whole command. If a destination is named several times, all of them count.
-    pub(super) fn keys(&self, words: &[&[u8]]) -> Places {
-        let mut keys: Places = self
+    pub(super) fn keys(&self, words: &[&[u8]]) -> KeyPositions {
+        let mut keys: KeyPositions = self
             .first_key
             .into_iter()
             .filter(|(at, _)| *at < words.len())
@@ -91,8 +91,8 @@ impl Options {
     }
 }
 
-fn with_written(mut keys: Places, first: usize, count: usize) -> Places {
-    keys.extend((first..first + count).map(|at| (at, Access::Write)));
+fn with_written(mut keys: KeyPositions, first: usize, count: usize) -> KeyPositions {
+    keys.extend((first..first + count).map(|at| (at, KeyAccess::Write)));
     keys
 }
 
@@ -102,7 +102,7 @@ pub(super) fn is_keyword(word: &[u8], keyword: &[u8]) -> bool {
     parts.is_some_and(|(start, rest)| matches!(rest, [] | [0, ..]) && start.eq_ignore_ascii_case(keyword))
 }
 
-const SORT: &[(&str, Follows)] = &[
+const SORT: &[(&str, OptionArguments)] = &[
     ("store", Destination),
     ("by", Values(1)),
     ("get", Values(1)),
@@ -112,7 +112,7 @@ const SORT: &[(&str, Follows)] = &[
     ("alpha", Values(0)),
 ];
 
-const GEORADIUS: &[(&str, Follows)] = &[
+const GEORADIUS: &[(&str, OptionArguments)] = &[
     ("store", Destination),
     ("storedist", Destination),
     ("count", Values(1)),
@@ -124,7 +124,7 @@ const GEORADIUS: &[(&str, Follows)] = &[
     ("withhash", Values(0)),
 ];
 
-const MIGRATE: &[(&str, Follows)] = &[
+const MIGRATE: &[(&str, OptionArguments)] = &[
     ("keys", Keys),
     ("auth", Values(1)),
     ("auth2", Values(2)),
@@ -132,7 +132,7 @@ const MIGRATE: &[(&str, Follows)] = &[
     ("replace", Values(0)),
 ];
 
-const XREADGROUP: &[(&str, Follows)] = &[
+const XREADGROUP: &[(&str, OptionArguments)] = &[
     ("streams", KeysAndIds),
     ("group", Values(2)),
     ("count", Values(1)),

@@ -15,7 +15,7 @@ pub(super) struct World {
 
 /// Writes are named by their index in the model.
 struct Client {
-    id: ConnectionId,
+    id: JobConnectionId,
     command: usize,
     waiting: VecDeque<Step>,
     queued: Vec<usize>,
@@ -36,7 +36,10 @@ impl World {
             dice: seed,
             has_database: seed.is_multiple_of(2),
         };
-        world.job.judge.add_way("$PLAIN".into(), WayKind::Via, 1, false);
+        world
+            .job
+            .judge
+            .add_route("$PLAIN".into(), RouteKind::Via, 1, false);
         world.play_plain(true);
         let mut clients: Vec<Client> = (0..=world.below(3))
             .map(|index| world.log_in(index % COMMANDS))
@@ -69,7 +72,7 @@ impl World {
             }
             self.log_in(write.command);
             let index = self.send_write(Write { sent: 2, ..write }, true);
-            self.job.answer(Outcome::Done);
+            self.job.answer(RequestOutcome::Done);
             self.model.set(&[index], State::Reached);
         }
         if !is_careless {
@@ -100,15 +103,17 @@ impl World {
         (self.dice >> 33) as usize % end
     }
 
-    fn begin_login(&mut self, command: usize) -> ConnectionId {
-        self.job.connection.port.way = 0;
+    fn begin_login(&mut self, command: usize) -> JobConnectionId {
+        self.job.connection.port.route = 0;
         let id = self.job.connect(1);
-        self.job.note(Event::Command(Fingerprint::of(command)));
-        self.job.note(Event::Sent(Request::prelude("the login")));
+        self.job
+            .record(ConnectionEvent::Command(WriteFingerprint::of(command)));
+        self.job
+            .record(ConnectionEvent::Sent(JobRequest::setup_request("the login")));
         if self.has_database {
-            self.job.note(Event::LogsIn {
-                database: Target::named(b"app"),
-                effect: Effect::Prelude,
+            self.job.record(ConnectionEvent::LogsIn {
+                database: JobRequestTarget::named(b"app"),
+                effect: RequestEffect::SetupRequest,
             });
         }
         id
@@ -116,7 +121,7 @@ impl World {
 
     fn log_in(&mut self, command: usize) -> Client {
         let id = self.begin_login(command);
-        self.job.answer(Outcome::Done);
+        self.job.answer(RequestOutcome::Done);
         self.model.locked_out.retain(|other| *other != command);
         Client {
             id,
@@ -131,13 +136,13 @@ impl World {
         self.begin_login(command);
         match self.below(5) {
             // The store's own refusal is the job's business.
-            0 => return self.job.answer(Outcome::NoSession),
+            0 => return self.job.answer(RequestOutcome::NoSession),
             1 => self.job.refuse("draining"),
             2 => self.job.refuse("upstream-unreachable"),
-            3 => self.job.note(Event::Unsent),
+            3 => self.job.record(ConnectionEvent::Unsent),
             _ => {
-                self.job.note(Event::Delayed(Duration::from_secs(1)));
-                self.job.note(Event::ClientEnded);
+                self.job.record(ConnectionEvent::Delayed(Duration::from_secs(1)));
+                self.job.record(ConnectionEvent::ClientEnded);
             }
         }
         self.job.cut(false);
@@ -155,20 +160,21 @@ impl World {
 
     fn send_write(&mut self, own: Write, is_new_request: bool) -> usize {
         let request = write(own.key);
-        self.job.note(match is_new_request {
-            true => Event::Sent(request),
-            false => Event::Extended {
+        self.job.record(match is_new_request {
+            true => ConnectionEvent::Sent(request),
+            false => ConnectionEvent::Extended {
                 what: None,
                 effect: request.effect,
             },
         });
-        self.job.note_part(Part::Head(Fingerprint::of(own.key)));
+        self.job
+            .record_part(WritePart::Head(WriteFingerprint::of(own.key)));
         let data: Vec<_> = own.data[..own.sent].iter().map(|byte| [*byte; 256]).collect();
         for piece in data.as_flattened().chunks(100 + self.below(500)) {
-            self.job.note_part(Part::Data(piece));
+            self.job.record_part(WritePart::Data(piece));
         }
         if own.is_whole() {
-            self.job.note_part(Part::End);
+            self.job.record_part(WritePart::End);
         }
         self.model.writes.push((own, State::Lost));
         self.model.writes.len() - 1
@@ -191,13 +197,15 @@ impl World {
         let step = match self.below(3) {
             0 => Step::Queue(self.send_batch(client.command)),
             _ if is_in_transaction => {
-                self.job.note(Event::Sent(Request::new("COMMIT".into(), false)));
+                self.job
+                    .record(ConnectionEvent::Sent(JobRequest::new("COMMIT".into(), false)));
                 Step::Commit
             }
             1 => Step::Write(self.send_batch(client.command)),
             _ => {
-                self.job
-                    .note(Event::Sent(read().with(Effect::Read, Some(Target::named(b"a1")))));
+                self.job.record(ConnectionEvent::Sent(
+                    read().with(RequestEffect::Read, Some(JobRequestTarget::named(b"a1"))),
+                ));
                 Step::Read
             }
         };
@@ -213,29 +221,29 @@ impl World {
                     .job
                     .events
                     .iter()
-                    .any(|event| matches!(event, Event::PathExists))
+                    .any(|event| matches!(event, ConnectionEvent::PathExists))
                 {
-                    self.job.note(Event::Exempt);
+                    self.job.record(ConnectionEvent::Exempt);
                 }
-                self.job.note(Event::IsRead);
-                self.job.note(Event::AnswerBegan);
-                self.job.note(Event::PathExists);
-                self.job.answer(Outcome::Done);
+                self.job.record(ConnectionEvent::IsRead);
+                self.job.record(ConnectionEvent::ResponseBegan);
+                self.job.record(ConnectionEvent::PathExists);
+                self.job.answer(RequestOutcome::Done);
             }
             Some(Step::Write(writes)) => {
                 let (outcome, state) = match self.below(6) {
-                    0 => (Outcome::Unavailable, State::GivenUp),
-                    1 => (Outcome::Declined, State::Reached),
-                    _ => (Outcome::Done, State::Reached),
+                    0 => (RequestOutcome::Unavailable, State::GivenUp),
+                    1 => (RequestOutcome::Declined, State::Reached),
+                    _ => (RequestOutcome::Done, State::Reached),
                 };
                 let key = self.model.writes[writes[0]].0.key;
-                self.job.note(Event::IsWrite(write(key).effect));
+                self.job.record(ConnectionEvent::IsWrite(write(key).effect));
                 self.job.answer(outcome);
                 self.model.set(&writes, state);
             }
             Some(Step::Queue(writes)) => {
                 client.queued.extend(writes);
-                self.job.answer(Outcome::Uncommitted);
+                self.job.answer(RequestOutcome::Uncommitted);
             }
             Some(Step::Commit) => self.end_transaction(&std::mem::take(&mut client.queued)),
         }
@@ -243,11 +251,11 @@ impl World {
 
     fn end_transaction(&mut self, writes: &[usize]) {
         if self.below(4) == 0 {
-            self.job.answer(Outcome::Unavailable);
-            self.job.note(Event::RolledBack);
+            self.job.answer(RequestOutcome::Unavailable);
+            self.job.record(ConnectionEvent::RolledBack);
             self.model.set(writes, State::GivenUp);
         } else {
-            self.job.answer(Outcome::Done);
+            self.job.answer(RequestOutcome::Done);
             self.model.set(writes, State::Reached);
         }
     }
@@ -258,16 +266,16 @@ impl World {
             return;
         };
         let outcome = match self.below(10) {
-            0 => Outcome::Intercepted(Failure::login()),
-            1 => Outcome::WrongLogin("no such user".into()),
-            2 => Outcome::Failed(Failure::timed_out()),
+            0 => RequestOutcome::Intercepted(RequestFailure::login()),
+            1 => RequestOutcome::WrongLogin("no such user".into()),
+            2 => RequestOutcome::Failed(RequestFailure::timed_out()),
             3 => {
                 self.model.was_stale |= matches!(step, Step::Write(_) | Step::Queue(_));
-                Outcome::Refused(refused("stale-token"))
+                RequestOutcome::Refused(refused("stale-token"))
             }
-            other => Outcome::Refused(refused(REASONS[other % REASONS.len()])),
+            other => RequestOutcome::Refused(refused(REASONS[other % REASONS.len()])),
         };
-        self.job.note(Event::Finished(outcome));
+        self.job.record(ConnectionEvent::Finished(outcome));
         client.queued.clear();
         if let Step::Queue(_) = step {
             while client
@@ -275,9 +283,9 @@ impl World {
                 .pop_front_if(|next| matches!(next, Step::Queue(_)))
                 .is_some()
             {
-                self.job.answer(Outcome::Uncommitted);
+                self.job.answer(RequestOutcome::Uncommitted);
             }
-            self.job.note(Event::Aborted);
+            self.job.record(ConnectionEvent::Aborted);
         }
     }
 
@@ -286,11 +294,11 @@ impl World {
         self.job.connection = client.id;
         match self.below(6) {
             0 | 1 if client.waiting.is_empty() => {
-                self.job.note(Event::Goodbye);
-                self.job.note(Event::ClientEnded);
+                self.job.record(ConnectionEvent::Goodbye);
+                self.job.record(ConnectionEvent::ClientEnded);
                 self.model.set(&client.queued, State::GivenUp);
             }
-            2 if client.waiting.is_empty() => self.job.note(Event::Upgraded),
+            2 if client.waiting.is_empty() => self.job.record(ConnectionEvent::Upgraded),
             3 => {
                 let write = self.new_write(client.command);
                 let sent = self.below(2);
@@ -303,25 +311,25 @@ impl World {
     }
 
     fn play_plain(&mut self, arrives: bool) {
-        self.job.connection.port.way = 1;
+        self.job.connection.port.route = 1;
         self.job.connect(2);
-        self.job.pass(Some(Fencing::Ok));
-        self.job.note(Event::Plain {
+        self.job.pass(Some(FencingStatus::Ok));
+        self.job.record(ConnectionEvent::Plain {
             what: "the session".into(),
             has_begun: true,
         });
-        self.job.note(Event::BytesSent);
+        self.job.record(ConnectionEvent::BytesSent);
         if self.below(2) == 0 {
-            self.job.note(Event::Closed(Some(End {
+            self.job.record(ConnectionEvent::Closed(Some(RelayEnd {
                 is_by_client: false,
                 is_broken: false,
             })));
-            self.job.note(Event::Probed {
+            self.job.record(ConnectionEvent::Probed {
                 is_store_alive: arrives,
             });
         } else {
             if arrives {
-                self.job.note(Event::BytesReceived);
+                self.job.record(ConnectionEvent::BytesReceived);
             }
             self.job.cut(false);
         }

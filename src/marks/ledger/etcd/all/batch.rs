@@ -1,29 +1,29 @@
 //! What one transaction of the writer carries.
 
-use super::unpublished::Unpublished;
-use crate::decide::crew::Act;
-use crate::decide::proof::{NameId, Session};
-use crate::marks::ledger::etcd::jobs::Caller;
+use super::unpublished::UnpublishedSessions;
+use crate::decide::membership::PlannedOp;
+use crate::decide::proof::{ResourceId, StoreSession};
+use crate::marks::ledger::etcd::jobs::WaitingCaller;
 
 #[derive(Default)]
-pub(super) struct Batch {
-    pub seats: Vec<(NameId, Vec<Act>)>,
-    pub leaves: Vec<NameId>,
-    pub sessions: Vec<(u64, (Session, Caller))>,
-    pub lost: Unpublished,
+pub(super) struct TransactionBatch {
+    pub memberships: Vec<(ResourceId, Vec<PlannedOp>)>,
+    pub leaves: Vec<ResourceId>,
+    pub sessions: Vec<(u64, (StoreSession, WaitingCaller))>,
+    pub lost: UnpublishedSessions,
     pub erased: Vec<String>,
-    /// See [`super::acts::Subject::lost_at`].
+    /// See [`super::resource_txn::ResourceTxn::lost_at`].
     pub lost_at: i64,
 }
 
-impl Batch {
+impl TransactionBatch {
     /// How many operations it has side by side. The leaves share one.
     pub(super) fn len(&self) -> usize {
-        self.seats.len() + self.sessions.len() + self.lost.len() + self.erased.len()
+        self.memberships.len() + self.sessions.len() + self.lost.len() + self.erased.len()
     }
 
     pub(super) fn writes(&self) -> bool {
-        self.seats.iter().any(|(_, acts)| !acts.is_empty())
-            || self.len() + self.leaves.len() > self.seats.len()
+        self.memberships.iter().any(|(_, acts)| !acts.is_empty())
+            || self.len() + self.leaves.len() > self.memberships.len()
     }
 }

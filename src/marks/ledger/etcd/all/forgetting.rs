@@ -14,76 +14,78 @@ use futures_util::future::join_all;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
-use super::idle::Idleness;
-use super::membership::Membership;
+use super::idle::IdleTracker;
+use super::registration::Registration;
 use super::values::{USE, mark_of, nested, none_below, revision_is};
 use crate::base::Token;
-use crate::base::pause::Pause;
-use crate::decide::crew::Level;
+use crate::base::backoff::Backoff;
+use crate::decide::membership::MarkLevel;
 use crate::decide::owner::Revision;
-use crate::decide::proof::{NameId, Wait};
-use crate::decide::rules::{Expiry, Forgetting};
-use crate::marks::ledger::etcd::cluster::Answer;
-use crate::marks::ledger::etcd::failure::Failure;
-use crate::marks::ledger::etcd::floors::HeldFloors;
+use crate::decide::proof::{RaiseWait, ResourceId};
+use crate::decide::rules::{ForgetPolicy, MarkExpiry};
+use crate::marks::ledger::etcd::cluster::EtcdResponse;
+use crate::marks::ledger::etcd::error::EtcdError;
+use crate::marks::ledger::etcd::floors::StoredFloors;
 use crate::marks::ledger::etcd::jobs::WriterExit;
-use crate::marks::ledger::etcd::pages::{ReadError, SmallPages, latest};
+use crate::marks::ledger::etcd::pages::{EtcdReadError, SmallPages, latest_revision};
 use crate::marks::ledger::etcd::settings::DEADLINE;
 use crate::marks::ledger::etcd::values::read_mark;
 use crate::marks::ledger::{Floor, FloorLimit, Floors};
 use crate::observe::paced;
 
 /// Never returns.
-pub(super) async fn run(member: &Membership) -> WriterExit {
-    let mut pause = Pause::new(TICK, DEADLINE);
+pub(super) async fn run(registration: &Registration) -> WriterExit {
+    let mut pause = Backoff::new(TICK, DEADLINE);
     loop {
-        let rules = Arc::clone(&member.forgetting.borrow());
-        if !is_on_duty(member, &rules) {
+        let rules = Arc::clone(&registration.forgetting.borrow());
+        if !is_responsible(registration, &rules) {
             sleep(TICK).await;
             continue;
         }
-        let revision = latest(&member.cluster).await;
+        let revision = latest_revision(&registration.cluster).await;
         if let Ok(revision) = revision {
             let deleting = Mutex::new(());
-            let sweeper = |after| Sweeper {
-                member,
+            let sweeper = |after| GroupSweeper {
+                registration,
                 rules: &rules,
                 deleting: &deleting,
-                idleness: RefCell::new(Idleness::new(after)),
+                idle_tracker: RefCell::new(IdleTracker::new(after)),
             };
-            let sweepers: Vec<Sweeper<'_>> = rules.durations().into_iter().map(sweeper).collect();
-            let duty = async {
-                while is_on_duty(member, &rules) {
+            let sweepers: Vec<GroupSweeper<'_>> = rules.durations().into_iter().map(sweeper).collect();
+            let responsibility = async {
+                while is_responsible(registration, &rules) {
                     sleep(TICK).await;
                 }
             };
             tokio::select! {
-                () = duty => {}
-                () = Box::pin(follow(member, &sweepers, revision)) => {}
+                () = responsibility => {}
+                () = Box::pin(follow(registration, &sweepers, revision)) => {}
             }
         }
         sleep(pause.after(&revision)).await;
     }
 }
 
-fn is_on_duty(member: &Membership, rules: &Arc<Forgetting>) -> bool {
-    let present = member.forgetting.borrow();
-    !rules.is_empty() && (Arc::ptr_eq(&present, rules) || *present == *rules) && member.rank() == Some(0)
+fn is_responsible(registration: &Registration, rules: &Arc<ForgetPolicy>) -> bool {
+    let present = registration.forgetting.borrow();
+    !rules.is_empty()
+        && (Arc::ptr_eq(&present, rules) || *present == *rules)
+        && registration.rank() == Some(0)
 }
 
 /// Runs the sweepers while the leaves after `known_at` are watched. Returns if etcd has compacted some that were
 /// missed, so that all times have to begin again.
-async fn follow(member: &Membership, sweepers: &[Sweeper<'_>], mut known_at: i64) {
-    let mut pause = Pause::new(TICK, DEADLINE);
+async fn follow(registration: &Registration, sweepers: &[GroupSweeper<'_>], mut known_at: i64) {
+    let mut pause = Backoff::new(TICK, DEADLINE);
     loop {
         let began = Instant::now();
         tokio::select! {
             biased;
-            watched = watch(member, sweepers, &mut known_at) => match watched {
+            watched = watch(registration, sweepers, &mut known_at) => match watched {
                 Ok(()) => return,
                 Err(error) => paced!(debug, %error, "no mark is forgotten while marks can't be saved"),
             },
-            _never = join_all(sweepers.iter().map(Sweeper::run)) => {}
+            _never = join_all(sweepers.iter().map(GroupSweeper::run)) => {}
         }
         if began.elapsed() > DEADLINE {
             pause.reset();
@@ -92,26 +94,32 @@ async fn follow(member: &Membership, sweepers: &[Sweeper<'_>], mut known_at: i64
     }
 }
 
-async fn watch(member: &Membership, sweepers: &[Sweeper<'_>], known_at: &mut i64) -> Result<(), Failure> {
-    let (cluster, keys) = (&member.cluster, &member.cluster.keys);
+async fn watch(
+    registration: &Registration,
+    sweepers: &[GroupSweeper<'_>],
+    known_at: &mut i64,
+) -> Result<(), EtcdError> {
+    let (cluster, keys) = (&registration.cluster, &registration.cluster.keys);
     let options = WatchOptions::new()
         .with_prefix()
         .with_filters([WatchFilterType::NoPut])
         .with_start_revision(*known_at + 1);
     let open = async |client: Client| {
-        let mut watcher = client.watch_client().max_decoding_message_size(NEWS_BYTES_MAX);
+        let mut watcher = client.watch_client().max_decoding_message_size(EVENTS_BYTES_MAX);
         watcher.watch(keys.at(USE), Some(options.clone())).await
     };
-    let mut news = cluster.on(cluster.preferred(), DEADLINE, open).await?;
-    while let Some(heard) = news.message().await.map_err(|error| Failure::of(&error))?
-        && !heard.canceled()
+    let mut events = cluster
+        .request_unchecked(cluster.preferred(), DEADLINE, open)
+        .await?;
+    while let Some(response) = events.message().await.map_err(|error| EtcdError::of(&error))?
+        && !response.canceled()
     {
-        for kv in heard.events().iter().filter_map(|event| event.kv()) {
+        for kv in response.events().iter().filter_map(|event| event.kv()) {
             *known_at = kv.mod_revision().max(*known_at);
-            if let Some((id, _)) = keys.read_use(kv.key()) {
+            if let Some((id, _)) = keys.parse_usage_key(kv.key()) {
                 sweepers
                     .iter()
-                    .for_each(|sweeper| sweeper.idleness.borrow_mut().note_use(id));
+                    .for_each(|sweeper| sweeper.idle_tracker.borrow_mut().record_use(id));
             }
         }
     }
@@ -119,27 +127,27 @@ async fn watch(member: &Membership, sweepers: &[Sweeper<'_>], known_at: &mut i64
 }
 
 /// Forgets the marks of one `forget_after`.
-struct Sweeper<'m> {
-    member: &'m Membership,
-    rules: &'m Arc<Forgetting>,
+struct GroupSweeper<'m> {
+    registration: &'m Registration,
+    rules: &'m Arc<ForgetPolicy>,
     /// Held by the sweeper that rests on the present floors.
     deleting: &'m Mutex<()>,
-    idleness: RefCell<Idleness>,
+    idle_tracker: RefCell<IdleTracker>,
 }
 
 /// A mark whose time is over, unless a gate uses it now.
-struct Due<'m> {
+struct IdleMark<'m> {
     name: Arc<str>,
-    id: NameId,
+    id: ResourceId,
     token: Token,
     revision: i64,
-    expiry: Expiry<'m>,
+    expiry: MarkExpiry<'m>,
 }
 
-impl<'m> Sweeper<'m> {
+impl<'m> GroupSweeper<'m> {
     async fn run(&self) {
         // After a break, the watch first has to catch up.
-        let mut pause = match self.idleness.borrow().has_begun() {
+        let mut pause = match self.idle_tracker.borrow().has_begun() {
             true => self.period().min(DEADLINE),
             false => Duration::ZERO,
         };
@@ -147,20 +155,20 @@ impl<'m> Sweeper<'m> {
             sleep(pause).await;
             pause = self.sweep().await.unwrap_or_else(|error| {
                 paced!(debug, %error, "no mark is forgotten while marks can't be saved");
-                Pause::jittered(self.period().min(DEADLINE))
+                Backoff::jittered(self.period().min(DEADLINE))
             });
         }
     }
 
     fn period(&self) -> Duration {
-        (self.idleness.borrow().after / 4).max(TICK)
+        (self.idle_tracker.borrow().after / 4).max(TICK)
     }
 
     /// Reads through the marks once, and says how long to wait then.
-    async fn sweep(&self) -> Result<Duration, ReadError> {
-        let (cluster, after) = (&self.member.cluster, self.idleness.borrow().after);
-        let (revision, began) = (latest(cluster).await?, Instant::now());
-        if !self.idleness.borrow_mut().begin_period(revision, began) {
+    async fn sweep(&self) -> Result<Duration, EtcdReadError> {
+        let (cluster, after) = (&self.registration.cluster, self.idle_tracker.borrow().after);
+        let (revision, began) = (latest_revision(cluster).await?, Instant::now());
+        if !self.idle_tracker.borrow_mut().begin_period(revision, began) {
             return Ok(self.period());
         }
         let (mut due, mut bytes, mut staying) = (Vec::new(), 0, 0_u32);
@@ -169,11 +177,11 @@ impl<'m> Sweeper<'m> {
             while let Some(page) = pages.next().await? {
                 for kv in page
                     .iter()
-                    .filter(|kv| self.idleness.borrow().is_old(kv.mod_revision()))
+                    .filter(|kv| self.idle_tracker.borrow().is_old(kv.mod_revision()))
                 {
-                    match self.due(kv) {
+                    match self.as_idle_mark(kv) {
                         Some(mark) => {
-                            bytes += size_of::<Due<'_>>() + mark.name.len();
+                            bytes += size_of::<IdleMark<'_>>() + mark.name.len();
                             due.push(mark);
                         }
                         None => staying += 1,
@@ -193,27 +201,27 @@ impl<'m> Sweeper<'m> {
     }
 
     /// `None` if the mark is not this sweeper's.
-    fn due(&self, kv: &KeyValue) -> Option<Due<'m>> {
-        let name = self.member.cluster.keys.inside("mark/", kv.key())?;
+    fn as_idle_mark(&self, kv: &KeyValue) -> Option<IdleMark<'m>> {
+        let name = self.registration.cluster.keys.strip_folder("mark/", kv.key())?;
         let mark = read_mark(kv.value()).ok()?;
-        let expiry = self.rules.fate(name, mark.format)?;
-        (expiry.after == self.idleness.borrow().after).then(|| Due {
+        let expiry = self.rules.expiry_of(name, mark.format)?;
+        (expiry.after == self.idle_tracker.borrow().after).then(|| IdleMark {
             name: name.into(),
-            id: NameId::of(name),
+            id: ResourceId::of(name),
             token: mark.token,
             revision: kv.mod_revision(),
             expiry,
         })
     }
 
-    async fn forget(&self, mut due: Vec<Due<'_>>, began: Instant) -> Result<(), ReadError> {
-        due.retain(|mark| !self.idleness.borrow_mut().was_used(mark.id));
+    async fn forget(&self, mut due: Vec<IdleMark<'_>>, began: Instant) -> Result<(), EtcdReadError> {
+        due.retain(|mark| !self.idle_tracker.borrow_mut().was_used(mark.id));
         if due.is_empty() {
             return Ok(());
         }
         let _deleting = self.deleting.lock().await;
         let floors = self.raise_floors(&mut due).await?;
-        let mut batches = due.chunks(fitting(&due, DELETIONS_MAX)).peekable();
+        let mut batches = due.chunks(count_fitting(&due, DELETIONS_MAX)).peekable();
         while batches.peek().is_some() {
             // Requests wait behind a deletion. But marks must go faster than any number of gates makes them.
             let lateness = 2 * began.elapsed().as_millis() / self.period().as_millis();
@@ -226,25 +234,25 @@ impl<'m> Sweeper<'m> {
 
     /// Makes the floors cover these marks, and gives their revision. A mark that is in use must not lift its floor, so
     /// the highest ones are tested first. Those that fail are taken out.
-    async fn raise_floors(&self, due: &mut Vec<Due<'_>>) -> Result<Revision, ReadError> {
-        let (cluster, keys) = (&self.member.cluster, &self.member.cluster.keys);
-        let mut held = HeldFloors::read(cluster, 0).await?;
-        self.keep_leaps(due, &held.floors).await?;
-        let (before, width) = (held.floors.clone(), fitting(due, GROUP));
+    async fn raise_floors(&self, due: &mut Vec<IdleMark<'_>>) -> Result<Revision, EtcdReadError> {
+        let (cluster, keys) = (&self.registration.cluster, &self.registration.cluster.keys);
+        let mut held = StoredFloors::read(cluster, 0).await?;
+        self.exclude_beyond_max_step(due, &held.floors).await?;
+        let (before, width) = (held.floors.clone(), count_fitting(due, GROUP));
         due.sort_by_key(|mark| mark.token);
         let mut untested = std::mem::take(due);
         while !untested.is_empty() {
             let highest = untested.split_off(untested.len().saturating_sub(width));
             if highest
                 .iter()
-                .all(|mark| held.cover(&mark.name, mark.token, mark.expiry.format))
+                .all(|mark| held.covers(&mark.name, mark.token, mark.expiry.format))
             {
                 due.extend(highest);
                 continue;
             }
             let trial: Vec<TxnOp> = highest.iter().map(|mark| TxnOp::txn(self.tests(mark))).collect();
-            let answer = cluster.transact(&Txn::new().and_then(trial)).await?;
-            for (mark, tested) in highest.into_iter().zip(nested(&answer)) {
+            let response = cluster.transact(&Txn::new().and_then(trial)).await?;
+            for (mark, tested) in highest.into_iter().zip(nested(&response)) {
                 if self.has_passed(&mark, &tested) {
                     held.floors.raise(&mark.floor());
                     due.push(mark);
@@ -254,31 +262,35 @@ impl<'m> Sweeper<'m> {
         if held.floors == before {
             return Ok(held.revision);
         }
-        let answer = self.write(held.revision, held.writes(keys, &held.floors)).await?;
-        Ok(Revision(answer.origin()?.revision))
+        let response = self.write(held.revision, held.writes(keys, &held.floors)).await?;
+        Ok(Revision(response.origin()?.revision))
     }
 
     /// Takes out the marks that would move their floor by more than `max_step`.
-    async fn keep_leaps(&self, due: &mut Vec<Due<'_>>, floors: &Floors) -> Result<(), ReadError> {
+    async fn exclude_beyond_max_step(
+        &self,
+        due: &mut Vec<IdleMark<'_>>,
+        floors: &Floors,
+    ) -> Result<(), EtcdReadError> {
         let marks = due.iter().map(|mark| (&*mark.name, mark.token, mark.expiry));
         for mut limit in FloorLimit::all_for(marks, floors) {
             if let Some(prefix) = limit.prefix_to_read() {
                 self.compare_with_all(&mut limit, &prefix).await?;
             }
             let highest = limit.highest_to_forget();
-            due.retain(|mark| Some(mark.token) <= highest || !limit.counts_for(&mark.expiry));
+            due.retain(|mark| Some(mark.token) <= highest || !limit.applies_to(&mark.expiry));
         }
         Ok(())
     }
 
-    async fn compare_with_all(&self, limit: &mut FloorLimit, prefix: &str) -> Result<(), ReadError> {
-        let cluster = &self.member.cluster;
+    async fn compare_with_all(&self, limit: &mut FloorLimit, prefix: &str) -> Result<(), EtcdReadError> {
+        let cluster = &self.registration.cluster;
         let mut pages = SmallPages::below(cluster, cluster.keys.mark(prefix));
         while let Some(page) = pages.next().await? {
             for kv in &page {
                 if let Some((name, mark)) = cluster
                     .keys
-                    .inside("mark/", kv.key())
+                    .strip_folder("mark/", kv.key())
                     .zip(read_mark(kv.value()).ok())
                 {
                     limit.compare_with(name, mark);
@@ -289,66 +301,70 @@ impl<'m> Sweeper<'m> {
     }
 
     /// Deletes marks that the floors of this revision cover.
-    async fn delete(&self, batch: &[Due<'_>], floors: Revision) -> Result<(), Failure> {
-        let keys = &self.member.cluster.keys;
-        let idle: Vec<&Due<'_>> = batch
+    async fn delete(&self, batch: &[IdleMark<'_>], floors: Revision) -> Result<(), EtcdError> {
+        let keys = &self.registration.cluster.keys;
+        let idle: Vec<&IdleMark<'_>> = batch
             .iter()
-            .filter(|mark| !self.idleness.borrow_mut().was_used(mark.id))
+            .filter(|mark| !self.idle_tracker.borrow_mut().was_used(mark.id))
             .collect();
-        let deletion = |mark: &&Due<'_>| {
+        let deletion = |mark: &&IdleMark<'_>| {
             TxnOp::txn(
                 self.tests(mark)
                     .and_then([TxnOp::delete(keys.mark(&mark.name), None)]),
             )
         };
-        let group = |marks: &[&Due<'_>]| {
+        let group = |marks: &[&IdleMark<'_>]| {
             TxnOp::txn(Txn::new().and_then(marks.iter().map(deletion).collect::<Vec<_>>()))
         };
-        let answer = self
+        let response = self
             .write(floors, idle.chunks(GROUP).map(group).collect())
             .await?;
-        let tested = idle.iter().zip(nested(&answer).flat_map(|group| nested(&group)));
+        let tested = idle
+            .iter()
+            .zip(nested(&response).flat_map(|group| nested(&group)));
         let gone = tested.filter(|(mark, tested)| self.has_passed(mark, tested));
         let names: Vec<Arc<str>> = gone.map(|(mark, _)| Arc::clone(&mark.name)).collect();
-        self.member.keeper().inspect(|keeper| keeper.forgotten(&names));
+        self.registration
+            .keeper()
+            .inspect(|keeper| keeper.on_marks_forgotten(&names));
         Ok(())
     }
 
     /// Fails if the floors have changed: an operator may have lowered them.
-    async fn write(&self, floors: Revision, writes: Vec<TxnOp>) -> Result<TxnResponse, Failure> {
-        let (member, cluster) = (self.member, &self.member.cluster);
-        if !is_on_duty(member, self.rules) || member.is_held(None, Wait::Unchecked) {
-            return Err(Failure::Busy);
+    async fn write(&self, floors: Revision, writes: Vec<TxnOp>) -> Result<TxnResponse, EtcdError> {
+        let (registration, cluster) = (self.registration, &self.registration.cluster);
+        if !is_responsible(registration, self.rules) || registration.is_blocked(None, RaiseWait::Unchecked) {
+            return Err(EtcdError::Busy);
         }
         let unchanged = Txn::new().when([revision_is(cluster.keys.floors(), floors.0)]);
-        let answer = cluster.transact(&unchanged.and_then(writes)).await?;
-        answer.succeeded().then_some(answer).ok_or(Failure::Busy)
+        let response = cluster.transact(&unchanged.and_then(writes)).await?;
+        response.succeeded().then_some(response).ok_or(EtcdError::Busy)
     }
 
-    fn tests(&self, mark: &Due<'_>) -> Txn {
-        let keys = &self.member.cluster.keys;
+    fn tests(&self, mark: &IdleMark<'_>) -> Txn {
+        let keys = &self.registration.cluster.keys;
         Txn::new().when([
             revision_is(keys.mark(&mark.name), mark.revision),
-            revision_is(keys.want(mark.id), 0),
-            none_below(keys.uses(mark.id)),
+            revision_is(keys.pending_change(mark.id), 0),
+            none_below(keys.usage_prefix(mark.id)),
         ])
     }
 
     /// If the tests have failed, the mark's time begins again.
-    fn has_passed(&self, mark: &Due<'_>, tested: &TxnResponse) -> bool {
+    fn has_passed(&self, mark: &IdleMark<'_>, tested: &TxnResponse) -> bool {
         if !tested.succeeded() {
-            self.idleness.borrow_mut().note_use(mark.id);
+            self.idle_tracker.borrow_mut().record_use(mark.id);
         }
         tested.succeeded()
     }
 }
 
-impl Due<'_> {
+impl IdleMark<'_> {
     fn floor(&self) -> Floor {
         let (token, format, is_vacant) = (self.token, self.expiry.format, false);
         Floor {
             pattern: self.expiry.pattern.clone(),
-            mark: mark_of(Level {
+            mark: mark_of(MarkLevel {
                 token,
                 format,
                 is_vacant,
@@ -358,7 +374,7 @@ impl Due<'_> {
 }
 
 /// How many of these marks fit into one request, whichever they are.
-fn fitting(due: &[Due<'_>], at_most: usize) -> usize {
+fn count_fitting(due: &[IdleMark<'_>], at_most: usize) -> usize {
     let longest = due.iter().map(|mark| mark.name.len()).max().unwrap_or(0);
     (NAMES_BYTES_MAX / (2 * longest + 1)).clamp(1, at_most)
 }
@@ -371,4 +387,4 @@ const NAMES_BYTES_MAX: usize = 512 * 1024;
 const DUE_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Many marks of other rules below the same prefix make the reads rarer, so that they don't keep etcd busy.
 const PAUSE_PER_MARK: Duration = Duration::from_micros(100);
-const NEWS_BYTES_MAX: usize = 256 * 1024 * 1024;
+const EVENTS_BYTES_MAX: usize = 256 * 1024 * 1024;

@@ -13,206 +13,231 @@ use etcd_client::{
 };
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::entering::grant;
-use super::membership::Membership;
-use super::turn::RETIRED;
+use super::registering::grant_alive_lease;
+use super::registration::Registration;
+use super::sequencer::RETIRED;
 use super::values::{ALIVE, EMPTY, FLOORS, TURN, WATCHED};
 use crate::base::Moment;
+use crate::base::backoff::Backoff;
 use crate::base::clock::boot_now;
-use crate::base::pause::Pause;
-use crate::decide::owner::{Turn, Validity};
-use crate::marks::ledger::etcd::cluster::Answer;
-use crate::marks::ledger::etcd::failure::Failure;
+use crate::decide::owner::{LeaseValidity, ValidityChange};
+use crate::marks::ledger::etcd::cluster::EtcdResponse;
+use crate::marks::ledger::etcd::error::EtcdError;
 use crate::marks::ledger::etcd::leases::keep_alive;
-use crate::marks::ledger::etcd::route::Route;
-use crate::marks::ledger::etcd::tenure::{Lease, Missed, Watch};
+use crate::marks::ledger::etcd::member_choice::MemberCursor;
+use crate::marks::ledger::etcd::term::{GrantedLease, RenewalError, ValidityMonitor};
 
 /// Runs until the membership is over, and gives the reason.
-pub(super) async fn run(member: &Membership, validity: Validity, tell: &dyn Fn(Turn)) -> String {
-    let mut watch = Watch {
-        tenure: &member.tenure,
+pub(super) async fn run(
+    registration: &Registration,
+    validity: LeaseValidity,
+    notify: &dyn Fn(ValidityChange),
+) -> String {
+    let mut monitor = ValidityMonitor {
+        term: &registration.term,
         validity,
-        tell,
+        notify,
     };
-    let mut heartbeat = Heartbeat {
-        member,
-        lease: member.tenure.lease,
-        route: Route::new(&member.cluster),
-        pause: member.cluster.settings.renewal_pauses(),
+    let mut heartbeat = GateHeartbeat {
+        registration,
+        lease: registration.term.lease,
+        cursor: MemberCursor::new(&registration.cluster),
+        pause: registration.cluster.settings.renewal_pauses(),
         streams: None,
         next_listing: Instant::now(),
     };
     loop {
-        match watch.while_looking(heartbeat.step()).await {
-            Ok(Some(sent_at)) => watch.renewed(sent_at, member.cluster.settings.owner_ttl),
+        match monitor.while_checking(heartbeat.step()).await {
+            Ok(Some(sent_at)) => monitor.renewed(sent_at, registration.cluster.settings.owner_ttl),
             Ok(None) => {}
-            Err(Missed::Over(reason)) => return reason,
-            Err(Missed::Failure(failure)) => {
+            Err(RenewalError::Over(reason)) => return reason,
+            Err(RenewalError::Failure(failure)) => {
                 tracing::debug!(%failure, "the next member of etcd is asked for news");
                 #[cfg(fence_mistakes)]
                 if crate::mistakes::makes("no-renewal") {
-                    watch.renewed(boot_now(), member.cluster.settings.owner_ttl);
+                    monitor.renewed(boot_now(), registration.cluster.settings.owner_ttl);
                 }
-                if boot_now() > watch.validity.until() {
-                    member.cluster.unanswered(&failure);
+                if boot_now() > monitor.validity.until() {
+                    registration.cluster.record_unreachable(&failure);
                 }
-                watch.while_looking(heartbeat.recover()).await;
+                monitor.while_checking(heartbeat.recover()).await;
             }
         }
     }
 }
 
-struct Heartbeat<'m> {
-    member: &'m Membership,
-    lease: Lease,
-    route: Route<'m>,
-    pause: Pause,
-    streams: Option<(WatchStream, Beats<'m>)>,
+struct GateHeartbeat<'m> {
+    registration: &'m Registration,
+    lease: GrantedLease,
+    cursor: MemberCursor<'m>,
+    pause: Backoff,
+    streams: Option<(WatchStream, KeepAliveLoop<'m>)>,
     next_listing: Instant,
 }
 
 /// Renews the lease until that fails. It runs beside the watch, so that a slow renewal delays no news.
-type Beats<'m> = Pin<Box<dyn Future<Output = Failure> + 'm>>;
+type KeepAliveLoop<'m> = Pin<Box<dyn Future<Output = EtcdError> + 'm>>;
 
-impl<'m> Heartbeat<'m> {
+impl<'m> GateHeartbeat<'m> {
     /// Does what is due next. After a listing, it gives the moment before that was sent.
-    async fn step(&mut self) -> Result<Option<Moment>, Missed> {
-        if self.route.follow() {
+    async fn step(&mut self) -> Result<Option<Moment>, RenewalError> {
+        if self.cursor.follow_preferred() {
             (self.streams, self.next_listing) = (None, Instant::now());
         }
         if self.next_listing <= Instant::now() {
             return self.list().await.map(Some);
         }
-        if !self.member.roster.borrow().alive.contains(&self.member.id) {
-            self.replace_lease().await.map_err(Missed::Failure)?;
+        if !self
+            .registration
+            .roster
+            .borrow()
+            .alive
+            .contains(&self.registration.id)
+        {
+            self.replace_lease().await.map_err(RenewalError::Failure)?;
             return Ok(None);
         }
-        let Some((news, beats)) = &mut self.streams else {
-            self.connect().await.map_err(Missed::Failure)?;
+        let Some((events, keep_alive_loop)) = &mut self.streams else {
+            self.connect().await.map_err(RenewalError::Failure)?;
             return Ok(None);
         };
         tokio::select! {
             biased;
-            failure = beats => return Err(Missed::Failure(failure)),
+            failure = keep_alive_loop => return Err(RenewalError::Failure(failure)),
             () = sleep_until(self.next_listing) => self.pause.reset(),
-            () = self.route.outdated() => {}
-            news = news.message() => match news {
-                Ok(Some(news)) if !news.canceled() => self.hear(&news)?,
-                Ok(_) => return Err(Missed::Failure(Failure::Unreachable("the watch has ended".to_owned()))),
-                Err(error) => return Err(Missed::Failure(Failure::of(&error))),
+            () = self.cursor.preferred_changed() => {}
+            events = events.message() => match events {
+                Ok(Some(events)) if !events.canceled() => self.apply_events(&events)?,
+                Ok(_) => return Err(RenewalError::Failure(EtcdError::Unreachable("the watch has ended".to_owned()))),
+                Err(error) => return Err(RenewalError::Failure(EtcdError::of(&error))),
             },
         }
         Ok(None)
     }
 
-    async fn list(&mut self) -> Result<Moment, Missed> {
-        let (member, cluster, keys) = (self.member, &self.member.cluster, &self.member.cluster.keys);
+    async fn list(&mut self) -> Result<Moment, RenewalError> {
+        let (registration, cluster, keys) = (
+            self.registration,
+            &self.registration.cluster,
+            &self.registration.cluster.keys,
+        );
         let (sent_at, deadline) = (boot_now(), cluster.settings.renewal_deadline());
         cluster
-            .catch_up_at(self.route.at(), deadline)
+            .catch_up_at(self.cursor.at(), deadline)
             .await
-            .map_err(Missed::Failure)?;
-        let (answer, turn, floors) = tokio::try_join!(
+            .map_err(RenewalError::Failure)?;
+        let (response, turn, floors) = tokio::try_join!(
             self.read(keys.at(WATCHED), GetOptions::new().with_prefix()),
-            self.read(keys.of_gate(TURN, member.id), GetOptions::new()),
+            self.read(keys.of_gate(TURN, registration.id), GetOptions::new()),
             self.read(keys.floors(), GetOptions::new().with_keys_only())
         )?;
-        self.route.keep();
-        cluster.answered(self.route.at());
+        self.cursor.prefer_current();
+        cluster.record_reachable(self.cursor.at());
         if turn.kvs().is_empty() {
-            member.tenure.note_retired();
-            return Err(Missed::Over(RETIRED.to_owned()));
+            registration.term.record_retirement();
+            return Err(RenewalError::Over(RETIRED.to_owned()));
         }
         // The floors may have been read before a reset that is listed, and which the watch therefore skips.
-        let reset = answer
+        let reset = response
             .kvs()
             .iter()
-            .filter(|kv| keys.inside(FLOORS, kv.key()).is_some());
+            .filter(|kv| keys.strip_folder(FLOORS, kv.key()).is_some());
         let written = reset.chain(floors.kvs()).map(KeyValue::mod_revision);
-        member.floors_listed.set(written.max().unwrap_or(0));
-        let revision = answer.origin().map_err(Missed::Failure)?.revision;
-        let is_first = member.roster.borrow().listed_at == 0;
-        let listed = member.roster.borrow_mut().list(keys, answer.kvs(), revision);
-        listed.map_err(|error| Missed::Over(error.to_string()))?;
-        member
-            .has_to_reconsider
-            .set(member.has_to_reconsider.get() || is_first);
-        member.wake_writer.notify_one();
+        registration.floors_listed.set(written.max().unwrap_or(0));
+        let revision = response.origin().map_err(RenewalError::Failure)?.revision;
+        let is_first = registration.roster.borrow().listed_at == 0;
+        let listed = registration
+            .roster
+            .borrow_mut()
+            .apply_listing(keys, response.kvs(), revision);
+        listed.map_err(|error| RenewalError::Over(error.to_string()))?;
+        registration
+            .needs_recheck
+            .set(registration.needs_recheck.get() || is_first);
+        registration.wake_writer.notify_one();
         self.next_listing = Instant::now() + (cluster.settings.owner_ttl / 3).min(LISTING_PAUSE_MAX);
         Ok(sent_at)
     }
 
     /// A plain read, because some versions of etcd refuse all transactions while the database is full.
-    async fn read(&self, key: String, options: GetOptions) -> Result<GetResponse, Missed> {
-        let cluster = &self.member.cluster;
+    async fn read(&self, key: String, options: GetOptions) -> Result<GetResponse, RenewalError> {
+        let cluster = &self.registration.cluster;
         let read = async |client: Client| {
-            let mut client = client.kv_client().max_decoding_message_size(ANSWER_BYTES_MAX);
+            let mut client = client.kv_client().max_decoding_message_size(RESPONSE_BYTES_MAX);
             client.get(key.clone(), Some(options.clone())).await
         };
-        let asking = cluster.ask_at(self.route.at(), cluster.settings.renewal_deadline(), read);
-        Box::pin(asking).await.map_err(Missed::Failure)
+        let request = cluster.request_at(self.cursor.at(), cluster.settings.renewal_deadline(), read);
+        Box::pin(request).await.map_err(RenewalError::Failure)
     }
 
     /// Watches from the latest listing on, and renews the lease.
-    async fn connect(&mut self) -> Result<(), Failure> {
-        let cluster = &self.member.cluster;
-        let from = self.member.roster.borrow().listed_at + 1;
+    async fn connect(&mut self) -> Result<(), EtcdError> {
+        let cluster = &self.registration.cluster;
+        let from = self.registration.roster.borrow().listed_at + 1;
         let open = async |client: Client| {
             let options = WatchOptions::new().with_prefix().with_start_revision(from);
-            let mut watcher = client.watch_client().max_decoding_message_size(ANSWER_BYTES_MAX);
+            let mut watcher = client
+                .watch_client()
+                .max_decoding_message_size(RESPONSE_BYTES_MAX);
             watcher.watch(cluster.keys.at(WATCHED), Some(options)).await
         };
         // The lease must not depend on a watch that fails at once.
-        beat(self.member, self.route.at(), self.lease).await?;
+        renew_alive_lease(self.registration, self.cursor.at(), self.lease).await?;
         self.streams = Some((
-            cluster.on(self.route.at(), deadline(self.lease), open).await?,
-            self.beats(),
+            cluster
+                .request_unchecked(self.cursor.at(), deadline(self.lease), open)
+                .await?,
+            self.keep_alive_loop(),
         ));
         Ok(())
     }
 
-    fn beats(&self) -> Beats<'m> {
-        let (member, at, lease) = (self.member, self.route.at(), self.lease);
+    fn keep_alive_loop(&self) -> KeepAliveLoop<'m> {
+        let (registration, at, lease) = (self.registration, self.cursor.at(), self.lease);
         let mut sent_at = Instant::now();
         Box::pin(async move {
             loop {
-                sleep_until(sent_at + lease.ttl / BEATS).await;
+                sleep_until(sent_at + lease.ttl / RENEWALS_PER_LEASE).await;
                 sent_at = Instant::now();
-                if let Err(failure) = beat(member, at, lease).await {
+                if let Err(failure) = renew_alive_lease(registration, at, lease).await {
                     return failure;
                 }
             }
         })
     }
 
-    fn hear(&mut self, news: &WatchResponse) -> Result<(), Missed> {
-        let (member, keys) = (self.member, &self.member.cluster.keys);
-        let mut roster = member.roster.borrow_mut();
-        for event in news.events() {
+    fn apply_events(&mut self, events: &WatchResponse) -> Result<(), RenewalError> {
+        let (registration, keys) = (self.registration, &self.registration.cluster.keys);
+        let mut roster = registration.roster.borrow_mut();
+        for event in events.events() {
             let Some(kv) = event.kv().filter(|kv| kv.mod_revision() > roster.listed_at) else {
                 continue;
             };
             match event.event_type() {
-                EventType::Put if keys.inside(FLOORS, kv.key()).is_some() => {
-                    member.floors_listed.set(kv.mod_revision())
+                EventType::Put if keys.strip_folder(FLOORS, kv.key()).is_some() => {
+                    registration.floors_listed.set(kv.mod_revision())
                 }
                 EventType::Put => roster
                     .put(keys, kv)
-                    .map_err(|error| Missed::Over(error.to_string()))?,
+                    .map_err(|error| RenewalError::Over(error.to_string()))?,
                 EventType::Delete => roster.delete(keys, kv.key()),
             }
         }
-        member.wake_writer.notify_one();
-        if roster.has_ended(member.id) || !roster.gates.contains_key(&member.id) {
+        registration.wake_writer.notify_one();
+        if roster.has_ended(registration.id) || !roster.gates.contains_key(&registration.id) {
             self.next_listing = Instant::now();
         }
         Ok(())
     }
 
     /// The lease has ended. Takes a new one, unless the others have retired this gate already.
-    async fn replace_lease(&mut self) -> Result<(), Failure> {
-        let (cluster, keys, me) = (&self.member.cluster, &self.member.cluster.keys, self.member.id);
-        self.lease = grant(cluster).await?;
+    async fn replace_lease(&mut self) -> Result<(), EtcdError> {
+        let (cluster, keys, me) = (
+            &self.registration.cluster,
+            &self.registration.cluster.keys,
+            self.registration.id,
+        );
+        self.lease = grant_alive_lease(cluster).await?;
         let leased = PutOptions::new().with_lease(self.lease.id);
         let is_member = Txn::new().when([Compare::create_revision(
             keys.of_gate(TURN, me),
@@ -227,25 +252,31 @@ impl<'m> Heartbeat<'m> {
 
     /// Turns to the next member of etcd.
     async fn recover(&mut self) {
-        self.route.skip();
+        self.cursor.skip();
         (self.streams, self.next_listing) = (None, Instant::now());
         sleep(self.pause.next()).await;
     }
 }
 
 /// One sign of life.
-async fn beat(member: &Membership, at: usize, lease: Lease) -> Result<(), Failure> {
-    keep_alive(&member.cluster, at, lease.id, deadline(lease)).await?;
-    member.contact.update(|contact| contact.renewed(boot_now()));
+async fn renew_alive_lease(
+    registration: &Registration,
+    at: usize,
+    lease: GrantedLease,
+) -> Result<(), EtcdError> {
+    keep_alive(&registration.cluster, at, lease.id, deadline(lease)).await?;
+    registration
+        .renewal_gaps
+        .update(|contact| contact.renewed(boot_now()));
     Ok(())
 }
 
 /// So short that another member can be asked before the lease ends.
-fn deadline(lease: Lease) -> Duration {
-    lease.ttl / BEATS
+fn deadline(lease: GrantedLease) -> Duration {
+    lease.ttl / RENEWALS_PER_LEASE
 }
 
 /// How many signs of life fit into one lease.
-const BEATS: u32 = 4;
+const RENEWALS_PER_LEASE: u32 = 4;
 const LISTING_PAUSE_MAX: Duration = Duration::from_secs(10);
-const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
+const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;

@@ -6,15 +6,15 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use crate::decide::proof::NameId;
+use crate::decide::proof::ResourceId;
 
-pub(super) struct Idleness {
+pub(super) struct IdleTracker {
     pub after: Duration,
     /// The oldest first. They reach back for `after` at least, once so much time has passed.
-    periods: VecDeque<Period>,
+    periods: VecDeque<IdlePeriod>,
 }
 
-struct Period {
+struct IdlePeriod {
     /// etcd had this revision before `began`.
     revision: i64,
     began: Instant,
@@ -23,9 +23,9 @@ struct Period {
     sorted: usize,
 }
 
-impl Idleness {
-    pub(super) fn new(after: Duration) -> Idleness {
-        Idleness {
+impl IdleTracker {
+    pub(super) fn new(after: Duration) -> IdleTracker {
+        IdleTracker {
             after,
             periods: VecDeque::new(),
         }
@@ -41,7 +41,7 @@ impl Idleness {
             last.sort();
             last.left.shrink_to_fit();
         }
-        self.periods.push_back(Period {
+        self.periods.push_back(IdlePeriod {
             revision,
             began: now,
             left: Vec::new(),
@@ -55,9 +55,9 @@ impl Idleness {
     }
 
     /// A gate has used the resource until now.
-    pub(super) fn note_use(&mut self, id: NameId) {
+    pub(super) fn record_use(&mut self, id: ResourceId) {
         if let Some(period) = self.periods.back_mut() {
-            period.left.push(short(id));
+            period.left.push(short_hash(id));
             // A few resources that are left again and again take little room.
             if period.left.len() > 2 * period.sorted {
                 period.sort();
@@ -73,15 +73,15 @@ impl Idleness {
     }
 
     /// Whether a gate has left the resource too recently.
-    pub(super) fn was_used(&mut self, id: NameId) -> bool {
+    pub(super) fn was_used(&mut self, id: ResourceId) -> bool {
         self.periods.iter_mut().any(|period| {
             period.sort();
-            period.left.binary_search(&short(id)).is_ok()
+            period.left.binary_search(&short_hash(id)).is_ok()
         })
     }
 }
 
-impl Period {
+impl IdlePeriod {
     fn sort(&mut self) {
         if self.sorted < self.left.len() {
             // This sort is quick if only the end is new.
@@ -92,31 +92,31 @@ impl Period {
     }
 }
 
-fn short(NameId([a, b, c, d, ..]): NameId) -> u32 {
+fn short_hash(ResourceId([a, b, c, d, ..]): ResourceId) -> u32 {
     u32::from_be_bytes([a, b, c, d])
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Idleness, Instant, NameId};
+    use super::{Duration, IdleTracker, Instant, ResourceId};
 
     #[test]
     fn a_write_and_a_leave_count_for_the_whole_time_and_at_most_one_period_more() {
         let (mut idleness, start, id) = (
-            Idleness::new(Duration::from_secs(4)),
+            IdleTracker::new(Duration::from_secs(4)),
             Instant::now(),
-            NameId::of("a"),
+            ResourceId::of("a"),
         );
         for second in 0..9_u8 {
             let may_forget =
                 idleness.begin_period(10 * i64::from(second), start + Duration::from_secs(second.into()));
             if second == 2 {
-                (0..1000).for_each(|_| idleness.note_use(id));
+                (0..1000).for_each(|_| idleness.record_use(id));
             }
             assert_eq!(may_forget, second >= 4);
             assert_eq!(idleness.is_old(11), second >= 6);
             assert_eq!(idleness.was_used(id), (2..7).contains(&second));
-            assert!(!idleness.was_used(NameId::of("b")));
+            assert!(!idleness.was_used(ResourceId::of("b")));
             assert!(idleness.periods.iter().all(|period| period.left.capacity() < 10));
         }
     }

@@ -6,47 +6,47 @@ use std::time::{Duration, Instant};
 
 use etcd_client::{KeyValue, Txn, TxnOp, TxnOpResponse};
 
-use super::acts::Seen;
-use super::values::{nested, read_want};
-use crate::decide::crew::{GateId, View};
+use super::resource_txn::ResourceOutcome;
+use super::values::{nested, read_pending_change};
+use crate::decide::membership::{GateId, ResourceView};
 use crate::decide::owner::Revision;
-use crate::decide::proof::NameId;
+use crate::decide::proof::ResourceId;
 use crate::marks::ledger::etcd::cluster::keys_read;
 use crate::marks::ledger::etcd::raisers::read_raiser;
-use crate::marks::ledger::etcd::values::Keys;
+use crate::marks::ledger::etcd::values::PrefixKeys;
 
 #[derive(Default)]
-pub(super) struct Leaves {
-    ids: BTreeSet<NameId>,
+pub(super) struct LazyLeaves {
+    ids: BTreeSet<ResourceId>,
     /// After a failure, they get no transaction of their own before this moment.
     retry_at: Option<Instant>,
     /// When the keeper is asked for more, if no transaction comes before.
-    look_at: Option<Instant>,
+    poll_at: Option<Instant>,
 }
 
-impl Leaves {
-    pub(super) fn add(&mut self, id: NameId) {
+impl LazyLeaves {
+    pub(super) fn add(&mut self, id: ResourceId) {
         self.ids.insert(id);
     }
 
-    pub(super) fn put_off(&mut self, until: Instant) {
+    pub(super) fn defer(&mut self, until: Instant) {
         self.retry_at = Some(until);
     }
 
     /// Takes the age of the youngest brief use. The longer they last, the rarer the looks get.
-    pub(super) fn plan_look(&mut self, age: Option<Duration>) {
-        self.look_at = age.map(|age| Instant::now() + LOOK_PAUSE_MIN.max(age / 4));
+    pub(super) fn schedule_poll(&mut self, age: Option<Duration>) {
+        self.poll_at = age.map(|age| Instant::now() + POLL_PAUSE_MIN.max(age / 4));
     }
 
-    pub(super) fn look_at(&self) -> Option<Instant> {
-        self.look_at
+    pub(super) fn poll_at(&self) -> Option<Instant> {
+        self.poll_at
     }
 
-    pub(super) fn remove(&mut self, id: NameId) -> bool {
+    pub(super) fn remove(&mut self, id: ResourceId) -> bool {
         self.ids.remove(&id)
     }
 
-    pub(super) fn pop(&mut self) -> Option<NameId> {
+    pub(super) fn pop(&mut self) -> Option<ResourceId> {
         self.ids.pop_first()
     }
 
@@ -56,12 +56,12 @@ impl Leaves {
 }
 
 /// One operation that deletes these uses, and reads the wants of their resources.
-pub(super) fn operation(keys: &Keys, me: GateId, ids: &[NameId]) -> Option<TxnOp> {
+pub(super) fn operation(keys: &PrefixKeys, me: GateId, ids: &[ResourceId]) -> Option<TxnOp> {
     let group = |operations: Vec<TxnOp>| TxnOp::txn(Txn::new().and_then(operations));
-    let leave = |id: &NameId| {
+    let leave = |id: &ResourceId| {
         [
-            TxnOp::delete(keys.used_by(*id, me), None),
-            TxnOp::get(keys.want(*id), None),
+            TxnOp::delete(keys.usage_record(*id, me), None),
+            TxnOp::get(keys.pending_change(*id), None),
         ]
     };
     let groups = ids
@@ -71,22 +71,26 @@ pub(super) fn operation(keys: &Keys, me: GateId, ids: &[NameId]) -> Option<TxnOp
 }
 
 /// The wants in the answer to [`operation`]. One that can't be read is left to its own gate.
-pub(super) fn wants(answer: Option<TxnOpResponse>) -> Vec<Seen> {
-    let Some(TxnOpResponse::Txn(all)) = answer else {
+pub(super) fn pending_changes(response: Option<TxnOpResponse>) -> Vec<ResourceOutcome> {
+    let Some(TxnOpResponse::Txn(all)) = response else {
         return Vec::new();
     };
     nested(&all)
         .flat_map(|group| keys_read(&group))
-        .map(|kv| kv.as_ref().and_then(seen_want).unwrap_or_default())
+        .map(|kv| {
+            kv.as_ref()
+                .and_then(outcome_with_pending_change)
+                .unwrap_or_default()
+        })
         .collect()
 }
 
-fn seen_want(kv: &KeyValue) -> Option<Seen> {
-    let view = View {
-        want: Some((read_want(kv).ok()?.0, Revision(kv.mod_revision()))),
-        ..View::default()
+fn outcome_with_pending_change(kv: &KeyValue) -> Option<ResourceOutcome> {
+    let view = ResourceView {
+        want: Some((read_pending_change(kv).ok()?.0, Revision(kv.mod_revision()))),
+        ..ResourceView::default()
     };
-    Some(Seen {
+    Some(ResourceOutcome {
         view,
         before: None,
         raised_by: read_raiser(kv.value()),
@@ -95,4 +99,4 @@ fn seen_want(kv: &KeyValue) -> Option<Seen> {
 
 /// etcd limits the operations on the longest way into a transaction, so groups make room for more.
 const GROUP: usize = 8;
-const LOOK_PAUSE_MIN: Duration = Duration::from_millis(5);
+const POLL_PAUSE_MIN: Duration = Duration::from_millis(5);

@@ -9,19 +9,20 @@ use std::time::Instant;
 
 use etcd_client::{GetOptions, Txn, TxnOp, TxnOpResponse};
 
-use super::membership::{LostCase, LostId, Membership};
-use super::values::{LOST, LostValue, none_newer};
+use super::registration::{LostSessionId, LostSessionState, Registration};
+use super::values::{LOST, LostSessionValue, none_newer};
 use crate::decide::proof::{
-    Agreement, Case, Finding, LOST_RESOURCES_MAX, NameId, Session, Sighting, Stored, Wait,
+    LOST_RESOURCES_MAX, OrphanedSession, ProbeFinding, ProbeResult, ProbeSync, RaiseWait, ResourceId,
+    StoreSession, StoredProbeResult,
 };
 use crate::marks::ledger::KeeperHandle;
-use crate::marks::ledger::etcd::OpenError;
+use crate::marks::ledger::etcd::EtcdOpenError;
 use crate::marks::ledger::etcd::cluster::ranges_read;
-use crate::marks::ledger::etcd::values::{FORMAT_ALL, Keys};
+use crate::marks::ledger::etcd::values::{FORMAT_ALL, PrefixKeys};
 
-impl LostValue {
-    pub(super) fn new(session: Session, resources: &[NameId]) -> LostValue {
-        LostValue {
+impl LostSessionValue {
+    pub(super) fn new(session: StoreSession, resources: &[ResourceId]) -> LostSessionValue {
+        LostSessionValue {
             format: FORMAT_ALL,
             session,
             resources: resources.iter().map(ToString::to_string).collect(),
@@ -29,9 +30,12 @@ impl LostValue {
         }
     }
 
-    pub(super) fn stored(&self, revision: i64) -> Stored {
-        let sighting = self.sighting;
-        Stored { sighting, revision }
+    pub(super) fn stored(&self, revision: i64) -> StoredProbeResult {
+        let probe_result = self.sighting;
+        StoredProbeResult {
+            probe_result,
+            revision,
+        }
     }
 
     fn may_write(&self, hash: &String) -> bool {
@@ -39,22 +43,26 @@ impl LostValue {
     }
 }
 
-/// As [`Membership::is_held`], but lost sessions count too.
-pub(super) fn is_held(member: &Membership, name: &str, bearable: Wait) -> bool {
-    member.is_held(Some(name), bearable) || wait_for(member, name).is_some_and(|(wait, _)| wait > bearable)
+/// As [`Registration::is_blocked`], but lost sessions count too.
+pub(super) fn is_blocked(registration: &Registration, name: &str, tolerated: RaiseWait) -> bool {
+    registration.is_blocked(Some(name), tolerated)
+        || wait_for(registration, name).is_some_and(|(wait, _)| wait > tolerated)
 }
 
 /// The longest wait for a lost session that may write this resource, and its reason for people. The session's gate
 /// may have left the resource.
-pub(super) fn wait_for(member: &Membership, name: &str) -> Option<(Wait, String)> {
-    let (roster, own) = (member.roster.borrow(), member.own_lost.borrow());
+pub(super) fn wait_for(registration: &Registration, name: &str) -> Option<(RaiseWait, String)> {
+    let (roster, own) = (registration.roster.borrow(), registration.own_lost.borrow());
     if roster.lost.is_empty() && own.is_empty() {
         return None;
     }
-    let hash = NameId::of(name).to_string();
-    let others = roster.lost.iter().filter(|((gate, _), _)| *gate != member.id);
+    let hash = ResourceId::of(name).to_string();
+    let others = roster
+        .lost
+        .iter()
+        .filter(|((gate, _), _)| *gate != registration.id);
     let own = own.iter().map(|(number, value)| {
-        let id = (member.id, *number);
+        let id = (registration.id, *number);
         let stored = roster
             .lost
             .get(&id)
@@ -66,13 +74,13 @@ pub(super) fn wait_for(member: &Membership, name: &str) -> Option<(Wait, String)
         .chain(own);
     let waits = all
         .filter(|(_, value, _)| value.may_write(&hash))
-        .map(|(id, value, revision)| (wait_of(member, id, value.stored(revision)), value));
+        .map(|(id, value, revision)| (wait_of(registration, id, value.stored(revision)), value));
     let (wait, value) = waits
-        .filter(|(wait, _)| *wait > Wait::Over)
+        .filter(|(wait, _)| *wait > RaiseWait::Over)
         .max_by_key(|(wait, _)| *wait)?;
     let state = match value.sighting {
-        Some(Sighting::Alive) => "is still alive",
-        Some(Sighting::Gone | Sighting::OutOfSight) | None => "was never seen to end",
+        Some(ProbeResult::Alive) => "is still alive",
+        Some(ProbeResult::Gone | ProbeResult::OutOfSight) | None => "was never seen to end",
     };
     Some((
         wait,
@@ -80,71 +88,82 @@ pub(super) fn wait_for(member: &Membership, name: &str) -> Option<(Wait, String)
     ))
 }
 
-fn wait_of(member: &Membership, id: LostId, stored: Stored) -> Wait {
-    let cases = member.lost_cases.borrow();
-    match (stored.sighting, cases.get(&id).zip(member.keeper())) {
-        (Some(Sighting::Gone), _) => Wait::Over,
-        (_, Some((known, _))) if known.case.finding() == Some(Finding::Gone) => Wait::Over,
-        (Some(Sighting::Alive), _) => Wait::Proof,
-        (_, Some((known, _))) if known.agreement.has_to_take(stored) => Wait::Proof,
-        (_, Some((known, keeper))) => known.case.wait(keeper.cases(), Instant::now()),
+fn wait_of(registration: &Registration, id: LostSessionId, stored: StoredProbeResult) -> RaiseWait {
+    let orphans = registration.lost_orphans.borrow();
+    match (stored.probe_result, orphans.get(&id).zip(registration.keeper())) {
+        (Some(ProbeResult::Gone), _) => RaiseWait::Over,
+        (_, Some((known, _))) if known.orphan.finding() == Some(ProbeFinding::Gone) => RaiseWait::Over,
+        (Some(ProbeResult::Alive), _) => RaiseWait::Proof,
+        (_, Some((known, _))) if known.agreement.has_to_take(stored) => RaiseWait::Proof,
+        (_, Some((known, keeper))) => known.orphan.wait(keeper.orphans(), Instant::now()),
         // The keeper has the case, and holds its own changes back.
-        (_, None) if id.0 == member.id => Wait::Unchecked,
-        (_, None) => Wait::Proof,
+        (_, None) if id.0 == registration.id => RaiseWait::Unchecked,
+        (_, None) => RaiseWait::Proof,
     }
 }
 
 /// Reads all lost sessions, if one was written after the revision `known`.
-pub(super) fn reading(keys: &Keys, known: i64) -> TxnOp {
+pub(super) fn read_operation(keys: &PrefixKeys, known: i64) -> TxnOp {
     let all = TxnOp::get(keys.at(LOST), Some(GetOptions::new().with_prefix()));
     TxnOp::txn(Txn::new().when([none_newer(keys.at(LOST), known)]).or_else([all]))
 }
 
-/// Takes the answer to [`reading`], which came after all writes of the transaction of this revision.
-pub(super) fn learn(
-    member: &Membership,
-    answer: Option<TxnOpResponse>,
+/// Takes the answer to [`read_operation`], which came after all writes of the transaction of this revision.
+pub(super) fn apply_response(
+    registration: &Registration,
+    response: Option<TxnOpResponse>,
     revision: i64,
-) -> Result<(), OpenError> {
-    if let Some(TxnOpResponse::Txn(answer)) = answer
-        && let Some(all) = ranges_read(&answer).next()
+) -> Result<(), EtcdOpenError> {
+    if let Some(TxnOpResponse::Txn(response)) = response
+        && let Some(all) = ranges_read(&response).next()
     {
-        member
+        registration
             .roster
             .borrow_mut()
-            .list_lost(&member.cluster.keys, &all, revision)?;
+            .apply_lost_listing(&registration.cluster.keys, &all, revision)?;
     }
-    open_cases(member);
+    open_orphans(registration);
     Ok(())
 }
 
 /// Gives this gate a case for each lost session in the roster.
-pub(super) fn open_cases(member: &Membership) {
-    let (roster, mut cases) = (member.roster.borrow(), member.lost_cases.borrow_mut());
-    if cases.extract_if(|id, _| !roster.lost.contains_key(id)).count() > 0 {
-        member.reconsider();
+pub(super) fn open_orphans(registration: &Registration) {
+    let (roster, mut orphans) = (
+        registration.roster.borrow(),
+        registration.lost_orphans.borrow_mut(),
+    );
+    if orphans.extract_if(|id, _| !roster.lost.contains_key(id)).count() > 0 {
+        registration.reconsider();
     }
-    let Some(keeper) = member.keeper() else { return };
+    let Some(keeper) = registration.keeper() else {
+        return;
+    };
     for (&(gate, number), (value, _)) in &roster.lost {
-        let Entry::Vacant(place) = cases.entry((gate, number)) else {
+        let Entry::Vacant(entry) = orphans.entry((gate, number)) else {
             continue;
         };
-        let case = match gate == member.id {
-            true => keeper.lost_case(number),
-            false => Some(open_case(member, &*keeper, &value.session)),
+        let orphan = match gate == registration.id {
+            true => keeper.lost_session_orphan(number),
+            false => Some(open_orphan(registration, &*keeper, &value.session)),
         };
-        if let Some(case) = case {
-            let agreement = Agreement::default();
-            place.insert(LostCase { case, agreement });
+        if let Some(orphan) = orphan {
+            let agreement = ProbeSync::default();
+            entry.insert(LostSessionState { orphan, agreement });
         }
     }
 }
 
 /// The case has no time of its own: the session's gate waits for that, and keeps its uses for so long.
-fn open_case(member: &Membership, keeper: &dyn KeeperHandle, session: &Session) -> Arc<Case> {
-    let settle_after = member.cluster.settings.settle_after.get();
-    let case = keeper.cases().open(session.clone(), Instant::now(), settle_after);
-    keeper.cases().opened.notify_waiters();
-    member.reconsider();
-    case
+fn open_orphan(
+    registration: &Registration,
+    keeper: &dyn KeeperHandle,
+    session: &StoreSession,
+) -> Arc<OrphanedSession> {
+    let settle_after = registration.cluster.settings.settle_after.get();
+    let orphan = keeper
+        .orphans()
+        .open(session.clone(), Instant::now(), settle_after);
+    keeper.orphans().opened.notify_waiters();
+    registration.reconsider();
+    orphan
 }

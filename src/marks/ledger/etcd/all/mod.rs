@@ -1,33 +1,33 @@
-//! The ledger in etcd if all instances are active. [`crate::decide::crew`] has the protocol.
+//! The ledger in etcd if all instances are active. [`crate::decide::membership`] has the protocol.
 //!
-//! A tenure is here one membership in the crew, under an id of its own. `entering.rs` begins it. Then these tasks
+//! A tenure is here one membership in the crew, under an id of its own. `registering.rs` begins it. Then these tasks
 //! share the agent's thread: `heartbeat.rs` renews the membership and follows the others, `writer.rs` carries out
-//! this gate's transactions, `retiring.rs` deals with gates that have ended, `sightings.rs` with lost answers,
-//! `settling.rs` with waits that are over, `forgetting.rs` with idle marks, and `news.rs` with the marks of other gates.
+//! this gate's transactions, `retiring.rs` deals with gates that have ended, `probe_results.rs` with lost answers,
+//! `settling.rs` with waits that are over, `forgetting.rs` with idle marks, and `mark_events.rs` with the marks of other gates.
 
-mod acts;
 mod batch;
-mod contact;
-mod entering;
 mod forgetting;
+mod gate_record;
+mod handle;
 mod heartbeat;
 mod idle;
 mod leaves;
-mod link;
+mod linger;
 mod lost;
-mod membership;
-mod news;
-mod outside;
-mod pace;
+mod mark_events;
+mod memberships;
 mod pending;
+mod probe_results;
 mod raisers;
-mod record;
+mod registering;
+mod registration;
+mod renewal_gaps;
+mod resource_txn;
 mod retiring;
 mod roster;
-mod seats;
+mod sequencer;
 mod settling;
-mod sightings;
-mod turn;
+mod unjoined;
 mod unpublished;
 mod values;
 mod writer;
@@ -38,78 +38,93 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-pub(super) use self::entering::{EnterError, Entered, enter, leftovers, others_running, turn_back};
-pub(super) use self::link::{CrewState, Link};
-pub(crate) use self::link::{Member, MemberState, Objection, Pending};
-use self::membership::Membership;
+pub(crate) use self::handle::{GateStatus, GateStatusKind, RulesCheck, WaitingChange};
+pub(super) use self::handle::{GroupLedgerHandle, GroupState};
+pub(super) use self::registering::{
+    NewRegistration, RegisterError, convert_to_single_owner, delete_group_keys, others_running, register,
+};
+use self::registration::Registration;
 use self::writer::TransactionWriter;
-use super::cluster::Cluster;
-use super::jobs::{Job, WriterExit};
-use super::tenure::Tenure;
-use crate::decide::owner::Turn;
+use super::cluster::EtcdCluster;
+use super::jobs::{AgentJob, WriterExit};
+use super::term::OwnerTerm;
+use crate::decide::owner::ValidityChange;
 
 /// One membership that is ready to serve.
-pub(super) struct Service {
-    member: Rc<Membership>,
+pub(super) struct RegistrationTasks {
+    registration: Rc<Registration>,
     writer: TransactionWriter,
-    entered: Entered,
-    settled: link::Notes,
+    registered: NewRegistration,
+    settled: handle::SettledSessions,
 }
 
-impl Service {
+impl RegistrationTasks {
     pub(super) fn new(
-        cluster: &Arc<Cluster>,
-        crew_state: &Arc<CrewState>,
-        entered: Entered,
+        cluster: &Arc<EtcdCluster>,
+        group_state: &Arc<GroupState>,
+        registered: NewRegistration,
         on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
-    ) -> (Service, Link) {
-        let member = Rc::new(Membership::new(cluster, crew_state, entered.id, &entered.tenure));
-        let (orders, queue) = unbounded_channel();
-        let link = Link::new(crew_state, &entered.tenure, orders);
-        let writer = TransactionWriter::new(Rc::clone(&member), &entered, queue, on_commit);
+    ) -> (RegistrationTasks, GroupLedgerHandle) {
+        let registration = Rc::new(Registration::new(
+            cluster,
+            group_state,
+            registered.id,
+            &registered.term,
+        ));
+        let (commands, queue) = unbounded_channel();
+        let handle = GroupLedgerHandle::new(group_state, &registered.term, commands);
+        let writer = TransactionWriter::new(Rc::clone(&registration), &registered, queue, on_commit);
         (
-            Service {
-                member,
+            RegistrationTasks {
+                registration,
                 writer,
-                entered,
-                settled: Arc::clone(&link.settled),
+                registered,
+                settled: Arc::clone(&handle.settled),
             },
-            link,
+            handle,
         )
     }
 
-    pub(super) fn tenure(&self) -> &Arc<Tenure> {
-        &self.entered.tenure
+    pub(super) fn term(&self) -> &Arc<OwnerTerm> {
+        &self.registered.term
     }
 
     /// Serves until the membership is over or the ledger is closed.
-    pub(super) async fn run(&mut self, jobs: &mut UnboundedReceiver<Job>, tell: &dyn Fn(Turn)) -> WriterExit {
-        let renewing = Box::pin(heartbeat::run(&self.member, self.entered.validity, tell));
+    pub(super) async fn run(
+        &mut self,
+        jobs: &mut UnboundedReceiver<AgentJob>,
+        notify: &dyn Fn(ValidityChange),
+    ) -> WriterExit {
+        let renewing = Box::pin(heartbeat::run(
+            &self.registration,
+            self.registered.validity,
+            notify,
+        ));
         tokio::select! {
-            reason = self.member.tenure.lost_by(renewing) => WriterExit::Over(reason),
+            reason = self.registration.term.lost_by(renewing) => WriterExit::Over(reason),
             written = Box::pin(self.writer.run(jobs)) => written,
-            never = Box::pin(retiring::run(&self.member)) => never,
-            never = Box::pin(sightings::run(&self.member)) => never,
-            never = Box::pin(settling::run(&self.member, &self.settled)) => never,
-            never = Box::pin(news::run(&self.member)) => never,
-            never = Box::pin(forgetting::run(&self.member)) => never,
+            never = Box::pin(retiring::run(&self.registration)) => never,
+            never = Box::pin(probe_results::run(&self.registration)) => never,
+            never = Box::pin(settling::run(&self.registration, &self.settled)) => never,
+            never = Box::pin(mark_events::run(&self.registration)) => never,
+            never = Box::pin(forgetting::run(&self.registration)) => never,
         }
     }
 
     /// For a membership that is over while the process goes on: spares the others their wait, once it can.
     pub(super) fn report_settled(&self) {
-        if let Some(keeper) = self.member.keeper() {
-            tokio::task::spawn_local(outside::report_settled(Rc::clone(&self.member), keeper));
+        if let Some(keeper) = self.registration.keeper() {
+            tokio::task::spawn_local(unjoined::report_settled(Rc::clone(&self.registration), keeper));
         }
     }
 
     /// False if a reload has come while this gate entered.
     pub(super) fn has_latest_rules(&self) -> bool {
-        let declared = self.member.crew_state.declared.lock();
+        let declared = self.registration.group_state.declared.lock();
         declared
             .0
             .as_ref()
-            .is_some_and(|declared| declared.rules == self.entered.about.rules)
+            .is_some_and(|declared| declared.rules == self.registered.about.rules)
     }
 
     /// Tells the others that this gate sends nothing any more. Unless `clean`, writes may be in doubt.

@@ -5,29 +5,29 @@ use std::sync::mpsc::SyncSender;
 
 use etcd_client::Txn;
 
-use super::acts::Subject;
-use super::link::Pending;
-use super::membership::Membership;
-use super::seats::why_waiting;
+use super::handle::WaitingChange;
+use super::memberships::why_waiting;
+use super::registration::Registration;
+use super::resource_txn::ResourceTxn;
 use crate::decide::owner::Revision;
 
 /// Sends the first `limit` changes of resources whose names start with `prefix`. It sends nothing if etcd fails.
-pub(super) async fn tell(
-    member: Rc<Membership>,
+pub(super) async fn list(
+    registration: Rc<Registration>,
     prefix: String,
     limit: usize,
-    reply: SyncSender<Vec<Pending>>,
+    reply: SyncSender<Vec<WaitingChange>>,
 ) {
     let mut names: Vec<String> = {
-        let roster = member.roster.borrow();
-        let names = roster.wants.values().map(|wanted| &wanted.resource);
+        let roster = registration.roster.borrow();
+        let names = roster.pending_changes.values().map(|pending| &pending.resource);
         names.filter(|name| name.starts_with(&prefix)).cloned().collect()
     };
     names.sort_unstable();
     names.truncate(limit);
     let mut all = Vec::new();
     for names in names.chunks(AT_ONCE) {
-        let Some(part) = read(&member, names).await else {
+        let Some(part) = read(&registration, names).await else {
             return;
         };
         all.extend(part);
@@ -35,21 +35,28 @@ pub(super) async fn tell(
     let _gone = reply.send(all);
 }
 
-async fn read(member: &Membership, names: &[String]) -> Option<Vec<Pending>> {
+async fn read(registration: &Registration, names: &[String]) -> Option<Vec<WaitingChange>> {
     let subjects = names
         .iter()
-        .map(|name| Subject::from_outside(&member.cluster.keys, name));
-    let reads: Vec<_> = subjects.clone().map(|subject| subject.operation(&[])).collect();
-    let answer = member.cluster.transact(&Txn::new().and_then(reads)).await.ok()?;
+        .map(|name| ResourceTxn::for_non_member(&registration.cluster.keys, name));
+    let reads: Vec<_> = subjects
+        .clone()
+        .map(|resource_txn| resource_txn.operation(&[]))
+        .collect();
+    let response = registration
+        .cluster
+        .transact(&Txn::new().and_then(reads))
+        .await
+        .ok()?;
     let pending = subjects
-        .zip(answer.op_responses())
-        .filter_map(|(subject, answer)| {
-            let view = subject.read(&[], Some(answer), Revision(0)).ok()?.view;
-            Some(Pending {
-                resource: subject.name.to_owned(),
+        .zip(response.op_responses())
+        .filter_map(|(resource_txn, response)| {
+            let view = resource_txn.read(&[], Some(response), Revision(0)).ok()?.view;
+            Some(WaitingChange {
+                resource: resource_txn.name.to_owned(),
                 mark: view.mark.map(|(level, _)| level),
-                want: view.want?.0,
-                why: Some(why_waiting(member, subject.name, &view)).filter(|why| !why.is_empty()),
+                pending_change: view.want?.0,
+                why: Some(why_waiting(registration, resource_txn.name, &view)).filter(|why| !why.is_empty()),
             })
         });
     Some(pending.collect())

@@ -3,29 +3,32 @@
 
 use std::sync::Arc;
 
-use crate::decide::crew::{Act, Level};
+use crate::decide::membership::{MarkLevel, PlannedOp};
 use crate::marks::ledger::etcd::raisers;
 use crate::marks::ledger::{RaiseRecord, RaisedBy};
 
 /// The origins of the tokens that a gate may write for one resource.
 #[derive(Clone, Default)]
-pub(super) struct Raisers {
+pub(super) struct ResourceRaisers {
     /// Of this gate's offer, or of its own raise.
     pub own: RaisedBy,
     /// Of the want in the latest view.
-    pub wanted: RaisedBy,
+    pub pending: RaisedBy,
 }
 
-impl Raisers {
+impl ResourceRaisers {
     /// The origin of a token that these acts write. A reset has none.
-    pub(super) fn of(&self, level: Level, acts: &[Act]) -> Option<&Arc<RaiseRecord>> {
-        if acts.contains(&Act::Audit) {
+    pub(super) fn of(&self, level: MarkLevel, acts: &[PlannedOp]) -> Option<&Arc<RaiseRecord>> {
+        if acts.contains(&PlannedOp::Audit) {
             return None;
         }
-        let wanted = self.wanted.as_ref().filter(|_| acts.contains(&Act::Unwant));
+        let pending = self
+            .pending
+            .as_ref()
+            .filter(|_| acts.contains(&PlannedOp::Unwant));
         self.own
             .iter()
-            .chain(wanted)
+            .chain(pending)
             .find(|record| record.token == level.token)
     }
 
@@ -39,6 +42,6 @@ impl Raisers {
 
     /// How many bytes they add to a transaction at most. A join has the own one in each of its three branches.
     pub(super) fn bytes(&self) -> usize {
-        3 * raisers::bytes(self.own.as_deref()) + raisers::bytes(self.wanted.as_deref())
+        3 * raisers::bytes(self.own.as_deref()) + raisers::bytes(self.pending.as_deref())
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! Retiring a gate that still runs is safe. Its transactions fail from then on, and its wait begins only when this
 //! gate has seen the retirement, so it outlasts that gate's last renewal. But that gate then loses its sessions,
-//! so [`super::contact`] says how long it may be silent.
+//! so [`super::renewal_gaps`] says how long it may be silent.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -12,29 +12,29 @@ use std::time::{Duration, Instant};
 use etcd_client::{KeyValue, Txn, TxnOp};
 use tokio::time::sleep;
 
-use super::link::{Member, MemberState};
-use super::membership::Membership;
-use super::roster::Gate;
+use super::handle::{GateStatus, GateStatusKind};
+use super::registration::Registration;
+use super::roster::RosterGate;
 use super::values::{
-    self, ABOUT, ALIVE, AboutValue, GATE, GateValue, LOST, SESSION, State, TURN, USE, delete_below,
-    revision_is,
+    self, ABOUT, ALIVE, AboutValue, GATE, GateValue, LOST, RegistrationState, SESSION, TURN, USE,
+    delete_below, revision_is,
 };
-use super::{outside, settling};
+use super::{settling, unjoined};
+use crate::base::backoff::Backoff;
 use crate::base::clock::boot_now;
-use crate::base::pause::Pause;
-use crate::decide::crew::{GateId, Want};
-use crate::decide::proof::{Leftovers, UncleanRun, Wait};
+use crate::decide::membership::{GateId, PendingChange};
+use crate::decide::proof::{RaiseWait, UncleanRun, UncleanRunRecord};
 use crate::marks::ledger::etcd::jobs::WriterExit;
-use crate::marks::ledger::etcd::pages::{ReadError, all_below};
+use crate::marks::ledger::etcd::pages::{EtcdReadError, all_below};
 use crate::marks::ledger::etcd::values::{json, read_session};
 use crate::observe::paced;
 
 /// Never returns.
-pub(super) async fn run(member: &Membership) -> WriterExit {
+pub(super) async fn run(registration: &Registration) -> WriterExit {
     let watching = async {
-        let (mut silent_since, mut pause) = (HashMap::new(), Pause::new(TICK, PAUSE_MAX));
+        let (mut silent_since, mut pause) = (HashMap::new(), Backoff::new(TICK, PAUSE_MAX));
         loop {
-            let outcome = watch(member, &mut silent_since).await;
+            let outcome = retire_and_load(registration, &mut silent_since).await;
             if let Err(error) = &outcome {
                 paced!(debug, %error, "a gate that has ended can't be dealt with now");
             }
@@ -43,9 +43,9 @@ pub(super) async fn run(member: &Membership) -> WriterExit {
     };
     // Apart, because it can take long.
     let clearing = async {
-        let (mut settled_since, mut pause) = (HashMap::new(), Pause::new(5 * TICK, PAUSE_MAX));
+        let (mut settled_since, mut pause) = (HashMap::new(), Backoff::new(5 * TICK, PAUSE_MAX));
         loop {
-            let outcome = clear_up(member, &mut settled_since).await;
+            let outcome = delete_settled_gates(registration, &mut settled_since).await;
             if let Err(error) = &outcome {
                 paced!(debug, %error, "the keys of a gate that has ended can't be deleted now");
             }
@@ -55,7 +55,7 @@ pub(super) async fn run(member: &Membership) -> WriterExit {
     let showing = async {
         let mut waits = Vec::new();
         loop {
-            show(member, &mut waits);
+            publish_statuses(registration, &mut waits);
             sleep(TICK).await;
         }
     };
@@ -67,13 +67,13 @@ pub(super) async fn run(member: &Membership) -> WriterExit {
 }
 
 /// The gates for which `test` has held for `wait`.
-fn lasting(
-    member: &Membership,
+fn gates_matching_for(
+    registration: &Registration,
     since: &mut HashMap<GateId, Instant>,
     wait: Duration,
-    test: impl Fn(GateId, &Gate) -> bool,
+    test: impl Fn(GateId, &RosterGate) -> bool,
 ) -> Vec<(GateId, GateValue, i64)> {
-    let roster = member.roster.borrow();
+    let roster = registration.roster.borrow();
     since.retain(|id, _| roster.gates.get(id).is_some_and(|gate| test(*id, gate)));
     let gates = roster.gates.iter().filter(|(id, gate)| test(**id, gate));
     let due = gates.filter(|(id, _)| since.entry(**id).or_insert_with(Instant::now).elapsed() >= wait);
@@ -81,15 +81,20 @@ fn lasting(
         .collect()
 }
 
-async fn watch(member: &Membership, silent_since: &mut HashMap<GateId, Instant>) -> Result<(), ReadError> {
-    let (cluster, keys) = (&member.cluster, &member.cluster.keys);
+async fn retire_and_load(
+    registration: &Registration,
+    silent_since: &mut HashMap<GateId, Instant>,
+) -> Result<(), EtcdReadError> {
+    let (cluster, keys) = (&registration.cluster, &registration.cluster.keys);
     // A gate first mends its own lease.
-    let alive = member.roster.borrow().alive.clone();
-    let is_silent = |id, gate: &Gate| {
-        gate.value.state == State::Active && alive.contains(&member.id) && !alive.contains(&id)
+    let alive = registration.roster.borrow().alive.clone();
+    let is_silent = |id, gate: &RosterGate| {
+        gate.value.state == RegistrationState::Active
+            && alive.contains(&registration.id)
+            && !alive.contains(&id)
     };
-    let grace = member.contact.get().grace(boot_now());
-    for (id, gate, revision) in lasting(member, silent_since, grace, is_silent) {
+    let grace = registration.renewal_gaps.get().grace(boot_now());
+    for (id, gate, revision) in gates_matching_for(registration, silent_since, grace, is_silent) {
         let unchanged = [
             revision_is(keys.of_gate(GATE, id), revision),
             revision_is(keys.of_gate(ALIVE, id), 0),
@@ -97,7 +102,7 @@ async fn watch(member: &Membership, silent_since: &mut HashMap<GateId, Instant>)
         let retirement = Txn::new().when(unchanged).and_then([
             TxnOp::put(
                 keys.of_gate(GATE, id),
-                json(&gate.with_state(State::Retired)),
+                json(&gate.with_state(RegistrationState::Retired)),
                 None,
             ),
             TxnOp::delete(keys.of_gate(TURN, id), None),
@@ -105,13 +110,20 @@ async fn watch(member: &Membership, silent_since: &mut HashMap<GateId, Instant>)
         cluster.transact(&retirement).await?;
         silent_since.remove(&id);
     }
-    let is_unread = |_, gate: &Gate| {
-        matches!(gate.value.state, State::Ended | State::Retired) && gate.unclean_run.is_none()
+    let is_unread = |_, gate: &RosterGate| {
+        matches!(
+            gate.value.state,
+            RegistrationState::Ended | RegistrationState::Retired
+        ) && gate.unclean_run.is_none()
     };
-    for (id, gate, revision) in lasting(member, &mut HashMap::new(), Duration::ZERO, is_unread) {
-        let Some(keeper) = member.keeper() else { break };
-        let (left, wait) = left_by(member, id, &gate, revision).await?;
-        if let Some(known) = member.roster.borrow_mut().gates.get_mut(&id) {
+    for (id, gate, revision) in
+        gates_matching_for(registration, &mut HashMap::new(), Duration::ZERO, is_unread)
+    {
+        let Some(keeper) = registration.keeper() else {
+            break;
+        };
+        let (left, wait) = read_leftovers(registration, id, &gate, revision).await?;
+        if let Some(known) = registration.roster.borrow_mut().gates.get_mut(&id) {
             let why = match gate.uses_all {
                 // `store create` and an import leave such a record too.
                 true => {
@@ -131,22 +143,22 @@ async fn watch(member: &Membership, silent_since: &mut HashMap<GateId, Instant>)
                     Duration::ZERO => cluster.settings.settle_after.get(),
                     recorded => recorded,
                 },
-                keeper.cases(),
+                keeper.orphans(),
             ));
         }
-        member.reconsider();
+        registration.reconsider();
     }
     Ok(())
 }
 
 /// The keys of a gate's sessions. `revision` is that of its record.
 async fn sessions_of(
-    member: &Membership,
+    registration: &Registration,
     id: GateId,
     gate: &GateValue,
     revision: i64,
-) -> Result<Vec<KeyValue>, ReadError> {
-    let (cluster, keys) = (&member.cluster, &member.cluster.keys);
+) -> Result<Vec<KeyValue>, EtcdReadError> {
+    let (cluster, keys) = (&registration.cluster, &registration.cluster.keys);
     if !gate.uses_all {
         return Ok(all_below(cluster, &keys.sessions_of(id)).await?);
     }
@@ -157,22 +169,22 @@ async fn sessions_of(
 
 /// Reads what an ended gate has recorded, and how long the wait without proof is. Another gate may be deleting that, but
 /// only when all has settled.
-async fn left_by(
-    member: &Membership,
+async fn read_leftovers(
+    registration: &Registration,
     id: GateId,
     gate: &GateValue,
     revision: i64,
-) -> Result<(Leftovers, Duration), ReadError> {
+) -> Result<(UncleanRunRecord, Duration), EtcdReadError> {
     // The news of its end may have come from a watch, and a stale read could lack its last sessions.
-    member.cluster.catch_up().await?;
-    let stored = sessions_of(member, id, gate, revision).await?;
+    registration.cluster.catch_up().await?;
+    let stored = sessions_of(registration, id, gate, revision).await?;
     let sessions: Vec<_> = stored
         .iter()
         .filter_map(|kv| read_session(kv.value()).ok())
         .collect();
-    let about = member
+    let about = registration
         .cluster
-        .get(member.cluster.keys.of_gate(ABOUT, id), None)
+        .get(registration.cluster.keys.of_gate(ABOUT, id), None)
         .await?;
     let wait = match about.kvs().first().is_some_and(settling::is_settled) {
         true => Duration::ZERO,
@@ -182,7 +194,7 @@ async fn left_by(
         .kvs()
         .first()
         .and_then(|kv| values::read::<AboutValue>(kv).ok());
-    let left = Leftovers {
+    let left = UncleanRunRecord {
         used: None,
         is_complete: about.is_some() && sessions.len() == stored.len(),
         reaches: about.map(|about| about.reaches).unwrap_or_default(),
@@ -192,26 +204,29 @@ async fn left_by(
 }
 
 /// Deletes the keys of the gates that nothing waits for. The record goes last, because it explains the others.
-async fn clear_up(
-    member: &Membership,
+async fn delete_settled_gates(
+    registration: &Registration,
     settled_since: &mut HashMap<GateId, Instant>,
-) -> Result<(), ReadError> {
-    let (cluster, keys) = (&member.cluster, &member.cluster.keys);
-    let Some(rank) = member.rank() else { return Ok(()) };
-    let patience = OTHERS_FIRST * u32::try_from(rank).unwrap_or(u32::MAX).min(30);
-    let is_settled = |_, gate: &Gate| member.wait_for(gate, None) == Some(Wait::Over);
-    for (id, gate, revision) in lasting(member, settled_since, patience, is_settled) {
+) -> Result<(), EtcdReadError> {
+    let (cluster, keys) = (&registration.cluster, &registration.cluster.keys);
+    let Some(rank) = registration.rank() else {
+        return Ok(());
+    };
+    let timeout = DELAY_PER_RANK * u32::try_from(rank).unwrap_or(u32::MAX).min(30);
+    let is_settled = |_, gate: &RosterGate| registration.wait_for(gate, None) == Some(RaiseWait::Over);
+    for (id, gate, revision) in gates_matching_for(registration, settled_since, timeout, is_settled) {
         let mut own = all_below(cluster, &keys.at(USE)).await?;
-        own.retain(|kv| keys.read_use(kv.key()).is_some_and(|(_, user)| user == id));
+        own.retain(|kv| keys.parse_usage_key(kv.key()).is_some_and(|(_, user)| user == id));
         if gate.uses_all {
-            own.extend(sessions_of(member, id, &gate, revision).await?);
+            own.extend(sessions_of(registration, id, &gate, revision).await?);
         }
         let mut deletions: Vec<TxnOp> = own.iter().map(|kv| TxnOp::delete(kv.key(), None)).collect();
-        for (name, wanted) in &member.roster.borrow().wants {
-            if matches!(wanted.want, Want::Reset(_, by) if by == id) {
-                let unchanged = Txn::new().when([revision_is(keys.want(*name), wanted.revision.0)]);
+        for (name, pending) in &registration.roster.borrow().pending_changes {
+            if matches!(pending.pending_change, PendingChange::Reset(_, by) if by == id) {
+                let unchanged =
+                    Txn::new().when([revision_is(keys.pending_change(*name), pending.revision.0)]);
                 deletions.push(TxnOp::txn(
-                    unchanged.and_then([TxnOp::delete(keys.want(*name), None)]),
+                    unchanged.and_then([TxnOp::delete(keys.pending_change(*name), None)]),
                 ));
             }
         }
@@ -220,36 +235,40 @@ async fn clear_up(
         for part in deletions.chunks(DELETIONS_MAX) {
             cluster.transact(&Txn::new().and_then(part)).await?;
         }
-        if gate.state != State::Stopped {
+        if gate.state != RegistrationState::Stopped {
             tracing::info!(gate = %id, who = gate.who, "all writes of the gate that has ended have settled");
         }
-        member.reconsider();
+        registration.reconsider();
     }
     if rank == 0 {
-        finish_orphans(member).await?;
+        finish_abandoned_raises(registration).await?;
     }
     Ok(())
 }
 
 /// Finishes raises that no gate attends to any more.
-async fn finish_orphans(member: &Membership) -> Result<(), ReadError> {
+async fn finish_abandoned_raises(registration: &Registration) -> Result<(), EtcdReadError> {
     let mut names = Vec::new();
-    for wanted in member.roster.borrow_mut().wants.values_mut() {
-        if wanted.seen_at.elapsed() > ORPHAN_AFTER && names.len() < DELETIONS_MAX {
-            wanted.seen_at = Instant::now();
-            names.push(wanted.resource.clone());
+    for pending in registration.roster.borrow_mut().pending_changes.values_mut() {
+        if pending.seen_at.elapsed() > ABANDONED_AFTER && names.len() < DELETIONS_MAX {
+            pending.seen_at = Instant::now();
+            names.push(pending.resource.clone());
         }
     }
     for name in names {
-        outside::lift(member, &name, &|_| None).await?;
+        unjoined::raise(registration, &name, &|_| None).await?;
     }
     Ok(())
 }
 
 /// Shows the gates to the other threads, and tells the writer when a wait has changed.
-fn show(member: &Membership, waits: &mut Vec<(GateId, Option<bool>)>) {
-    let (roster, keeper, now) = (member.roster.borrow(), member.keeper(), Instant::now());
-    let is_timely = |gate: &Gate| {
+fn publish_statuses(registration: &Registration, waits: &mut Vec<(GateId, Option<bool>)>) {
+    let (roster, keeper, now) = (
+        registration.roster.borrow(),
+        registration.keeper(),
+        Instant::now(),
+    );
+    let is_timely = |gate: &RosterGate| {
         gate.unclean_run
             .as_ref()
             .map(|unclean_run| now < unclean_run.until())
@@ -257,45 +276,46 @@ fn show(member: &Membership, waits: &mut Vec<(GateId, Option<bool>)>) {
     let ended = roster.gates.iter().filter(|(id, _)| roster.has_ended(**id));
     let present: Vec<_> = ended.map(|(id, gate)| (*id, is_timely(gate))).collect();
     if std::mem::replace(waits, present) != *waits {
-        member.reconsider();
+        registration.reconsider();
     }
-    let shown = |(id, gate): (&GateId, &Gate)| {
+    let shown = |(id, gate): (&GateId, &RosterGate)| {
         let until = gate.seen_at + gate.value.overlap() + gate.value.settle_after();
         let until = gate.unclean_run.as_ref().map_or(until, UncleanRun::until);
         let unclean_run = gate.unclean_run.as_ref().zip(keeper.as_ref());
-        let state = match (gate.value.state, member.wait_for(gate, None)) {
-            (State::Active, _) => MemberState::Active,
-            (State::Stopped, _) => MemberState::Stopped,
-            (State::Ended | State::Retired, wait) => MemberState::Retired {
+        let state = match (gate.value.state, registration.wait_for(gate, None)) {
+            (RegistrationState::Active, _) => GateStatusKind::Active,
+            (RegistrationState::Stopped, _) => GateStatusKind::Stopped,
+            (RegistrationState::Ended | RegistrationState::Retired, wait) => GateStatusKind::Retired {
                 wait_left: match wait {
-                    None | Some(Wait::Over | Wait::Unchecked) => Duration::ZERO,
-                    Some(Wait::Until(until)) => until.saturating_duration_since(now),
-                    Some(Wait::Proof) => until.saturating_duration_since(now),
+                    None | Some(RaiseWait::Over | RaiseWait::Unchecked) => Duration::ZERO,
+                    Some(RaiseWait::Until(until)) => until.saturating_duration_since(now),
+                    Some(RaiseWait::Proof) => until.saturating_duration_since(now),
                 },
-                why: unclean_run.and_then(|(unclean_run, keeper)| unclean_run.why(None, keeper.cases(), now)),
+                why: unclean_run
+                    .and_then(|(unclean_run, keeper)| unclean_run.why(None, keeper.orphans(), now)),
             },
         };
-        Member {
+        GateStatus {
             id: *id,
             who: gate.value.who.clone(),
             version: gate.value.version.clone(),
             since_ms: gate.value.since_ms,
-            is_this: *id == member.id,
+            is_this: *id == registration.id,
             is_stopping: gate.value.stopping,
             state,
         }
     };
-    *member.crew_state.members.lock() = roster.gates.iter().map(shown).collect();
-    member
-        .crew_state
+    *registration.group_state.gates.lock() = roster.gates.iter().map(shown).collect();
+    registration
+        .group_state
         .has_unsettled_gate
-        .store(member.has_unsettled_gate(), Ordering::Relaxed);
+        .store(registration.has_unsettled_gate(), Ordering::Relaxed);
 }
 
 const TICK: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long a gate leaves the clearing up to each older one.
-const OTHERS_FIRST: Duration = Duration::from_secs(2);
-const ORPHAN_AFTER: Duration = Duration::from_secs(10);
+const DELAY_PER_RANK: Duration = Duration::from_secs(2);
+const ABANDONED_AFTER: Duration = Duration::from_secs(10);
 /// It fits also the least limit of operations that this mode works with.
 const DELETIONS_MAX: usize = 24;

@@ -6,32 +6,32 @@ use std::time::Instant;
 
 use etcd_client::KeyValue;
 
-use super::values::{self, ALIVE, GATE, GateValue, LostValue, State, WANT};
-use crate::decide::crew::{GateId, Want};
+use super::values::{self, ALIVE, GATE, GateValue, LostSessionValue, PENDING_CHANGE, RegistrationState};
+use crate::decide::membership::{GateId, PendingChange};
 use crate::decide::owner::Revision;
-use crate::decide::proof::{NameId, UncleanRun};
+use crate::decide::proof::{ResourceId, UncleanRun};
 use crate::marks::ledger::RaisedBy;
-use crate::marks::ledger::etcd::OpenError;
+use crate::marks::ledger::etcd::EtcdOpenError;
 use crate::marks::ledger::etcd::raisers::read_raiser;
-use crate::marks::ledger::etcd::values::Keys;
+use crate::marks::ledger::etcd::values::PrefixKeys;
 
 #[derive(Debug, Default)]
 pub(super) struct Roster {
-    pub gates: BTreeMap<GateId, Gate>,
+    pub gates: BTreeMap<GateId, RosterGate>,
     pub alive: BTreeSet<GateId>,
-    pub wants: HashMap<NameId, Wanted>,
+    pub pending_changes: HashMap<ResourceId, RosterChange>,
     /// Each with the revision of its key.
-    pub lost: HashMap<(GateId, u64), (LostValue, i64)>,
+    pub lost: HashMap<(GateId, u64), (LostSessionValue, i64)>,
     /// The revision up to which `lost` lacks nothing.
     pub lost_at: i64,
     /// The resources whose want has changed since the writer has last looked.
-    pub news: Vec<NameId>,
+    pub changed_resources: Vec<ResourceId>,
     /// The revision of the latest listing.
     pub listed_at: i64,
 }
 
 #[derive(Debug)]
-pub(super) struct Gate {
+pub(super) struct RosterGate {
     pub value: GateValue,
     pub revision: i64,
     /// When this gate has first seen the record in its present state.
@@ -41,8 +41,8 @@ pub(super) struct Gate {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Wanted {
-    pub want: Want,
+pub(super) struct RosterChange {
+    pub pending_change: PendingChange,
     pub revision: Revision,
     pub resource: String,
     pub raised_by: RaisedBy,
@@ -51,46 +51,57 @@ pub(super) struct Wanted {
 
 impl Roster {
     /// Takes all keys that are watched, as they were at `revision`.
-    pub(super) fn list(&mut self, keys: &Keys, all: &[KeyValue], revision: i64) -> Result<(), OpenError> {
-        let listed = |folder| all.iter().filter_map(move |kv| keys.inside(folder, kv.key()));
+    pub(super) fn apply_listing(
+        &mut self,
+        keys: &PrefixKeys,
+        all: &[KeyValue],
+        revision: i64,
+    ) -> Result<(), EtcdOpenError> {
+        let listed = |folder| {
+            all.iter()
+                .filter_map(move |kv| keys.strip_folder(folder, kv.key()))
+        };
         let gates: BTreeSet<GateId> = listed(GATE).filter_map(GateId::parse).collect();
-        let wants: BTreeSet<NameId> = listed(WANT).filter_map(NameId::parse).collect();
+        let pending_changes: BTreeSet<ResourceId> =
+            listed(PENDING_CHANGE).filter_map(ResourceId::parse).collect();
         self.gates.retain(|id, _| gates.contains(id));
-        self.news.extend(
-            self.wants
-                .extract_if(|id, _| !wants.contains(id))
+        self.changed_resources.extend(
+            self.pending_changes
+                .extract_if(|id, _| !pending_changes.contains(id))
                 .map(|(id, _)| id),
         );
         self.alive.clear();
-        self.list_lost(keys, all, revision)?;
+        self.apply_lost_listing(keys, all, revision)?;
         self.listed_at = revision;
         all.iter().try_for_each(|kv| self.put(keys, kv))
     }
 
     /// Takes the lost sessions among these keys as all that there were at `revision`, unless it knows a later one.
-    pub(super) fn list_lost(
+    pub(super) fn apply_lost_listing(
         &mut self,
-        keys: &Keys,
+        keys: &PrefixKeys,
         all: &[KeyValue],
         revision: i64,
-    ) -> Result<(), OpenError> {
+    ) -> Result<(), EtcdOpenError> {
         if revision >= self.lost_at {
-            let lost = all.iter().filter_map(|kv| Some((keys.read_lost(kv.key())?, kv)));
+            let lost = all
+                .iter()
+                .filter_map(|kv| Some((keys.parse_lost_key(kv.key())?, kv)));
             let read = lost.map(|(id, kv)| Ok((id, (values::read(kv)?, kv.mod_revision()))));
-            (self.lost, self.lost_at) = (read.collect::<Result<_, OpenError>>()?, revision);
+            (self.lost, self.lost_at) = (read.collect::<Result<_, EtcdOpenError>>()?, revision);
         }
         Ok(())
     }
 
-    pub(super) fn put(&mut self, keys: &Keys, kv: &KeyValue) -> Result<(), OpenError> {
+    pub(super) fn put(&mut self, keys: &PrefixKeys, kv: &KeyValue) -> Result<(), EtcdOpenError> {
         let (inside, revision, seen_at) = (
-            |folder| keys.inside(folder, kv.key()),
+            |folder| keys.strip_folder(folder, kv.key()),
             kv.mod_revision(),
             Instant::now(),
         );
         if let Some(id) = inside(ALIVE).and_then(GateId::parse) {
             self.alive.insert(id);
-        } else if let Some(id) = keys.read_lost(kv.key()).filter(|_| revision >= self.lost_at) {
+        } else if let Some(id) = keys.parse_lost_key(kv.key()).filter(|_| revision >= self.lost_at) {
             self.lost.insert(id, (values::read(kv)?, revision));
             self.lost_at = revision;
         } else if let Some(id) = inside(GATE).and_then(GateId::parse)
@@ -99,52 +110,53 @@ impl Roster {
             let (value, unclean_run) = (values::read(kv)?, None);
             self.gates.insert(
                 id,
-                Gate {
+                RosterGate {
                     value,
                     revision,
                     seen_at,
                     unclean_run,
                 },
             );
-        } else if let Some(id) = inside(WANT).and_then(NameId::parse)
+        } else if let Some(id) = inside(PENDING_CHANGE).and_then(ResourceId::parse)
             && self
-                .wants
+                .pending_changes
                 .get(&id)
                 .is_none_or(|known| known.revision.0 != revision)
         {
-            let ((want, resource), revision) = (values::read_want(kv)?, Revision(revision));
-            self.wants.insert(
+            let ((pending_change, resource), revision) =
+                (values::read_pending_change(kv)?, Revision(revision));
+            self.pending_changes.insert(
                 id,
-                Wanted {
-                    want,
+                RosterChange {
+                    pending_change,
                     revision,
                     resource,
                     raised_by: read_raiser(kv.value()),
                     seen_at,
                 },
             );
-            self.news.push(id);
+            self.changed_resources.push(id);
         }
         Ok(())
     }
 
-    pub(super) fn delete(&mut self, keys: &Keys, key: &[u8]) {
-        if let Some(id) = keys.inside(ALIVE, key).and_then(GateId::parse) {
+    pub(super) fn delete(&mut self, keys: &PrefixKeys, key: &[u8]) {
+        if let Some(id) = keys.strip_folder(ALIVE, key).and_then(GateId::parse) {
             self.alive.remove(&id);
-        } else if let Some(id) = keys.read_lost(key) {
+        } else if let Some(id) = keys.parse_lost_key(key) {
             self.lost.remove(&id);
-        } else if let Some(id) = keys.inside(GATE, key).and_then(GateId::parse) {
+        } else if let Some(id) = keys.strip_folder(GATE, key).and_then(GateId::parse) {
             self.gates.remove(&id);
-        } else if let Some(id) = keys.inside(WANT, key).and_then(NameId::parse) {
-            self.wants.remove(&id);
-            self.news.push(id);
+        } else if let Some(id) = keys.strip_folder(PENDING_CHANGE, key).and_then(ResourceId::parse) {
+            self.pending_changes.remove(&id);
+            self.changed_resources.push(id);
         }
     }
 
     pub(super) fn has_ended(&self, id: GateId) -> bool {
         self.gates
             .get(&id)
-            .is_some_and(|gate| gate.value.state != State::Active)
+            .is_some_and(|gate| gate.value.state != RegistrationState::Active)
     }
 
     /// Whether one of `gates` seems to serve.

@@ -10,27 +10,27 @@ use std::time::{Duration, Instant};
 use etcd_client::{KeyValue, Txn, TxnOp};
 use serde_json::{Map, Value};
 
-use super::link::Notes;
-use super::membership::Membership;
+use super::handle::SettledSessions;
+use super::registration::Registration;
 use super::values::{ABOUT, read, revision_is};
-use crate::base::pause::Pause;
-use crate::decide::crew::GateId;
-use crate::decide::proof::Wait;
-use crate::marks::ledger::etcd::cluster::Cluster;
-use crate::marks::ledger::etcd::failure::Failure;
+use crate::base::backoff::Backoff;
+use crate::decide::membership::GateId;
+use crate::decide::proof::RaiseWait;
+use crate::marks::ledger::etcd::cluster::EtcdCluster;
+use crate::marks::ledger::etcd::error::EtcdError;
 use crate::marks::ledger::etcd::jobs::WriterExit;
-use crate::marks::ledger::etcd::pages::ReadError;
+use crate::marks::ledger::etcd::pages::EtcdReadError;
 use crate::marks::ledger::etcd::values::json;
 use crate::observe::paced;
 
 /// Never returns.
-pub(super) async fn run(member: &Membership, notes: &Notes) -> WriterExit {
+pub(super) async fn run(registration: &Registration, settled_sessions: &SettledSessions) -> WriterExit {
     let mut settled_gates = HashSet::new();
-    let mut pause = Pause::new(TICK, RETRY_PAUSE_MAX);
+    let mut pause = Backoff::new(TICK, RETRY_PAUSE_MAX);
     loop {
         tokio::time::sleep(pause.next()).await;
-        let of_sessions = note_sessions(member, notes).await;
-        match of_sessions.and(note_gates(member, &mut settled_gates).await) {
+        let of_sessions = record_sessions(registration, settled_sessions).await;
+        match of_sessions.and(record_gates(registration, &mut settled_gates).await) {
             Ok(()) => pause.reset(),
             Err(error) => paced!(debug, %error, "what has settled can't be recorded now"),
         }
@@ -41,46 +41,53 @@ pub(super) fn is_settled(kv: &KeyValue) -> bool {
     read::<Value>(kv).is_ok_and(|value| value[SETTLED] == true)
 }
 
-async fn note_sessions(member: &Membership, notes: &Notes) -> Result<(), ReadError> {
-    let next = || notes.lock().pop_first();
+async fn record_sessions(
+    registration: &Registration,
+    settled_sessions: &SettledSessions,
+) -> Result<(), EtcdReadError> {
+    let next = || settled_sessions.lock().pop_first();
     while let Some((number, has_settled)) = next() {
-        let key = member.cluster.keys.session(member.id, number);
-        if let Err(error) = write(&member.cluster, key, has_settled).await {
-            notes.lock().entry(number).or_insert(has_settled);
+        let key = registration.cluster.keys.session(registration.id, number);
+        if let Err(error) = write(&registration.cluster, key, has_settled).await {
+            settled_sessions.lock().entry(number).or_insert(has_settled);
             return Err(error);
         }
     }
     Ok(())
 }
 
-async fn note_gates(member: &Membership, noted: &mut HashSet<GateId>) -> Result<(), ReadError> {
+async fn record_gates(
+    registration: &Registration,
+    recorded: &mut HashSet<GateId>,
+) -> Result<(), EtcdReadError> {
     let mut changes = Vec::new();
-    noted.retain(|id| member.roster.borrow().gates.contains_key(id));
-    for (id, gate) in &member.roster.borrow().gates {
+    recorded.retain(|id| registration.roster.borrow().gates.contains_key(id));
+    for (id, gate) in &registration.roster.borrow().gates {
         let Some(run) = &gate.unclean_run else { continue };
         let has_settled = run.settled(Instant::now()).is_all();
         // If nothing at all waits for a gate, its keys are deleted.
-        if has_settled != noted.contains(id) && member.wait_for(gate, None) != Some(Wait::Over) {
+        if has_settled != recorded.contains(id) && registration.wait_for(gate, None) != Some(RaiseWait::Over)
+        {
             changes.push((*id, has_settled));
         }
     }
     for (id, has_settled) in changes {
         write(
-            &member.cluster,
-            member.cluster.keys.of_gate(ABOUT, id),
+            &registration.cluster,
+            registration.cluster.keys.of_gate(ABOUT, id),
             has_settled,
         )
         .await?;
         match has_settled {
-            true => noted.insert(id),
-            false => noted.remove(&id),
+            true => recorded.insert(id),
+            false => recorded.remove(&id),
         };
     }
     Ok(())
 }
 
 /// A transaction that comes late neither brings a deleted key back, nor overwrites a later note.
-async fn write(cluster: &Cluster, key: String, has_settled: bool) -> Result<(), ReadError> {
+async fn write(cluster: &EtcdCluster, key: String, has_settled: bool) -> Result<(), EtcdReadError> {
     let found = cluster.get(key.clone(), None).await?;
     let Some(kv) = found.kvs().first().filter(|kv| !(has_settled && is_settled(kv))) else {
         return Ok(());
@@ -91,7 +98,7 @@ async fn write(cluster: &Cluster, key: String, has_settled: bool) -> Result<(), 
     let change = unchanged.and_then([TxnOp::put(key, json(&value), None)]);
     match cluster.transact(&change).await?.succeeded() {
         true => Ok(()),
-        false => Err(Failure::Busy.into()),
+        false => Err(EtcdError::Busy.into()),
     }
 }
 

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 
 use etcd_client::{Txn, TxnOp};
 
-use super::values::{LostValue, revision_is};
+use super::values::{LostSessionValue, revision_is};
 use crate::marks::ledger::etcd::values::json;
 
 /// The values that etcd is not known to have, by their keys.
 #[derive(Default)]
-pub(super) struct Unpublished(BTreeMap<String, Vec<u8>>);
+pub(super) struct UnpublishedSessions(BTreeMap<String, Vec<u8>>);
 
-impl Unpublished {
-    pub(super) fn add(&mut self, key: String, value: &LostValue) {
+impl UnpublishedSessions {
+    pub(super) fn add(&mut self, key: String, value: &LostSessionValue) {
         self.0.insert(key, json(value));
     }
 
@@ -30,7 +30,7 @@ impl Unpublished {
     }
 
     /// Takes out up to `count` values for one transaction.
-    pub(super) fn take(&mut self, count: usize) -> Unpublished {
+    pub(super) fn take(&mut self, count: usize) -> UnpublishedSessions {
         let (mut part, mut bytes) = (BTreeMap::new(), 0);
         while part.len() < count
             && bytes < BYTES_MAX
@@ -39,10 +39,10 @@ impl Unpublished {
             bytes += value.len();
             part.insert(key, value);
         }
-        Unpublished(part)
+        UnpublishedSessions(part)
     }
 
-    pub(super) fn put_back(&mut self, part: Unpublished) {
+    pub(super) fn put_back(&mut self, part: UnpublishedSessions) {
         self.0.extend(part.0);
     }
 

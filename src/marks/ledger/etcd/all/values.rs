@@ -8,19 +8,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::clock::wall_ms;
 use crate::base::{Token, TokenFormat};
-use crate::decide::crew::{GateId, Level, Want};
-use crate::decide::proof::{NameId, Reach, Session, Sighting};
-use crate::marks::ledger::etcd::OpenError;
+use crate::decide::membership::{GateId, MarkLevel, PendingChange};
+use crate::decide::proof::{ProbeResult, ResourceId, StoreSession, UpstreamReach};
+use crate::marks::ledger::etcd::EtcdOpenError;
 use crate::marks::ledger::etcd::raiser_value::RaiserValue;
-use crate::marks::ledger::etcd::values::{self, DecodeError, FORMAT_ALL, Keys};
-use crate::marks::ledger::{Mark, RaiseRecord, ms_up};
+use crate::marks::ledger::etcd::values::{self, FORMAT_ALL, PrefixKeys, ValueDecodeError};
+use crate::marks::ledger::{Mark, RaiseRecord, ceil_millis};
 
 // The colon keeps these folders apart from other stores whose prefixes begin with this one.
 /// What all gates watch.
 pub(super) const WATCHED: &str = "all:";
 pub(super) const GATE: &str = "all:gate/";
 pub(super) const ALIVE: &str = "all:alive/";
-pub(super) const WANT: &str = "all:want/";
+pub(super) const PENDING_CHANGE: &str = "all:want/";
 pub(super) const LOST: &str = "all:lost/";
 /// Written with each reset of a floor, so that the others hear of it.
 pub(super) const FLOORS: &str = "all:floors";
@@ -31,23 +31,23 @@ pub(super) const SESSION: &str = "session:";
 /// The value of a key that only has to exist.
 pub(super) const EMPTY: &[u8] = br#"{"format":3}"#;
 
-impl Keys {
+impl PrefixKeys {
     /// The key of a gate in one of the folders above.
     pub(super) fn of_gate(&self, folder: &str, gate: GateId) -> String {
         self.at(&format!("{folder}{gate}"))
     }
 
-    pub(super) fn want(&self, name: NameId) -> String {
-        self.at(&format!("{WANT}{name}"))
+    pub(super) fn pending_change(&self, name: ResourceId) -> String {
+        self.at(&format!("{PENDING_CHANGE}{name}"))
     }
 
     /// What the keys of all uses of a resource begin with.
-    pub(super) fn uses(&self, name: NameId) -> String {
+    pub(super) fn usage_prefix(&self, name: ResourceId) -> String {
         self.at(&format!("{USE}{name}/"))
     }
 
-    pub(super) fn used_by(&self, name: NameId, gate: GateId) -> String {
-        format!("{}{gate}", self.uses(name))
+    pub(super) fn usage_record(&self, name: ResourceId, gate: GateId) -> String {
+        format!("{}{gate}", self.usage_prefix(name))
     }
 
     pub(super) fn sessions_of(&self, gate: GateId) -> String {
@@ -63,20 +63,20 @@ impl Keys {
     }
 
     /// The gate and the number in the key of a lost session.
-    pub(super) fn read_lost(&self, key: &[u8]) -> Option<(GateId, u64)> {
-        let (gate, number) = self.inside(LOST, key)?.split_once('/')?;
+    pub(super) fn parse_lost_key(&self, key: &[u8]) -> Option<(GateId, u64)> {
+        let (gate, number) = self.strip_folder(LOST, key)?.split_once('/')?;
         GateId::parse(gate).zip(number.parse().ok())
     }
 
     /// The rest of a key that lies in this folder.
-    pub(super) fn inside<'k>(&self, folder: &str, key: &'k [u8]) -> Option<&'k str> {
+    pub(super) fn strip_folder<'k>(&self, folder: &str, key: &'k [u8]) -> Option<&'k str> {
         std::str::from_utf8(key).ok()?.strip_prefix(&self.at(folder))
     }
 
     /// The resource and the gate in the key of a use.
-    pub(super) fn read_use(&self, key: &[u8]) -> Option<(NameId, GateId)> {
-        let (name, gate) = self.inside(USE, key)?.split_once('/')?;
-        NameId::parse(name).zip(GateId::parse(gate))
+    pub(super) fn parse_usage_key(&self, key: &[u8]) -> Option<(ResourceId, GateId)> {
+        let (name, gate) = self.strip_folder(USE, key)?.split_once('/')?;
+        ResourceId::parse(name).zip(GateId::parse(gate))
     }
 }
 
@@ -99,11 +99,11 @@ pub(super) fn delete_below(prefix: String) -> TxnOp {
 }
 
 /// The answers of the transactions inside this one.
-pub(super) fn nested(answer: &TxnResponse) -> impl Iterator<Item = TxnResponse> + use<> {
-    answer
+pub(super) fn nested(response: &TxnResponse) -> impl Iterator<Item = TxnResponse> + use<> {
+    response
         .op_responses()
         .into_iter()
-        .filter_map(|answer| match answer {
+        .filter_map(|response| match response {
             TxnOpResponse::Txn(nested) => Some(nested),
             TxnOpResponse::Get(_) | TxnOpResponse::Put(_) | TxnOpResponse::Delete(_) => None,
         })
@@ -113,7 +113,7 @@ pub(super) fn nested(answer: &TxnResponse) -> impl Iterator<Item = TxnResponse> 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
 pub(super) struct GateValue {
     pub format: u32,
-    pub state: State,
+    pub state: RegistrationState,
     pub who: String,
     pub version: String,
     pub since_ms: u64,
@@ -129,7 +129,7 @@ pub(super) struct GateValue {
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum State {
+pub(super) enum RegistrationState {
     Active,
     /// It has stopped, and all its writes have settled.
     Stopped,
@@ -143,18 +143,18 @@ impl GateValue {
     pub(super) fn new(who: &str, owner_ttl: Duration, settle_after: Duration) -> GateValue {
         GateValue {
             format: FORMAT_ALL,
-            state: State::Active,
+            state: RegistrationState::Active,
             who: who.to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             since_ms: wall_ms(),
-            owner_ttl_ms: ms_up(owner_ttl),
-            settle_after_ms: ms_up(settle_after),
+            owner_ttl_ms: ceil_millis(owner_ttl),
+            settle_after_ms: ceil_millis(settle_after),
             uses_all: false,
             stopping: false,
         }
     }
 
-    pub(super) fn with_state(&self, state: State) -> GateValue {
+    pub(super) fn with_state(&self, state: RegistrationState) -> GateValue {
         GateValue {
             state,
             ..self.clone()
@@ -164,8 +164,10 @@ impl GateValue {
     /// How long the gate may still send after its key `turn:ID` has gone.
     pub(super) fn overlap(&self) -> Duration {
         match self.state {
-            State::Active | State::Retired => Duration::from_millis(self.owner_ttl_ms),
-            State::Stopped | State::Ended => Duration::ZERO,
+            RegistrationState::Active | RegistrationState::Retired => {
+                Duration::from_millis(self.owner_ttl_ms)
+            }
+            RegistrationState::Stopped | RegistrationState::Ended => Duration::ZERO,
         }
     }
 
@@ -180,22 +182,22 @@ pub(super) struct AboutValue {
     pub format: u32,
     /// How the gate names resources, for other gates to compare.
     pub rules: String,
-    pub reaches: Vec<Reach>,
+    pub reaches: Vec<UpstreamReach>,
 }
 
 /// The value of `all:lost/ID/NUMBER`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
-pub(super) struct LostValue {
+pub(super) struct LostSessionValue {
     pub format: u32,
-    pub session: Session,
+    pub session: StoreSession,
     /// The hashes of the resources that its writes were for.
     pub resources: Vec<String>,
-    pub sighting: Option<Sighting>,
+    pub sighting: Option<ProbeResult>,
 }
 
 /// The value of `all:want/HASH`.
 #[derive(Serialize, Deserialize)]
-struct WantValue {
+struct PendingChangeValue {
     format: u32,
     resource: String,
     token: String,
@@ -207,12 +209,16 @@ struct WantValue {
     raiser: Option<RaiserValue>,
 }
 
-pub(super) fn write_want(resource: &str, want: Want, raised_by: Option<&RaiseRecord>) -> Vec<u8> {
-    let (level, reset_by) = match want {
-        Want::Raise(level) => (level, None),
-        Want::Reset(level, gate) => (level, Some(gate.to_string())),
+pub(super) fn write_pending_change(
+    resource: &str,
+    pending_change: PendingChange,
+    raised_by: Option<&RaiseRecord>,
+) -> Vec<u8> {
+    let (level, reset_by) = match pending_change {
+        PendingChange::Raise(level) => (level, None),
+        PendingChange::Reset(level, gate) => (level, Some(gate.to_string())),
     };
-    values::json(&WantValue {
+    values::json(&PendingChangeValue {
         format: FORMAT_ALL,
         resource: resource.to_owned(),
         token: level.format.show(level.token).to_string(),
@@ -224,23 +230,23 @@ pub(super) fn write_want(resource: &str, want: Want, raised_by: Option<&RaiseRec
 }
 
 /// The want, and the name of its resource.
-pub(super) fn read_want(kv: &KeyValue) -> Result<(Want, String), OpenError> {
+pub(super) fn read_pending_change(kv: &KeyValue) -> Result<(PendingChange, String), EtcdOpenError> {
     values::read_key(kv, |value| {
-        let value: WantValue = values::read_up_to(FORMAT_ALL, value)?;
+        let value: PendingChangeValue = values::read_up_to(FORMAT_ALL, value)?;
         let level = level_of(
             values::mark_of(&value.token, &value.token_format, 0)?,
             value.vacant,
         );
-        let want = match value.reset_by.as_deref().map(GateId::parse) {
-            None => Want::Raise(level),
-            Some(Some(gate)) => Want::Reset(level, gate),
+        let pending_change = match value.reset_by.as_deref().map(GateId::parse) {
+            None => PendingChange::Raise(level),
+            Some(Some(gate)) => PendingChange::Reset(level, gate),
             Some(None) => {
-                return Err(DecodeError::Unreadable(
+                return Err(ValueDecodeError::Unreadable(
                     "reset_by is not the id of a gate".to_owned(),
                 ));
             }
         };
-        Ok((want, value.resource))
+        Ok((pending_change, value.resource))
     })
 }
 
@@ -251,7 +257,7 @@ struct MarkExtras {
     vacant: bool,
 }
 
-pub(super) fn mark_of(level: Level) -> Mark {
+pub(super) fn mark_of(level: MarkLevel) -> Mark {
     Mark {
         token: level.token,
         format: level.format,
@@ -261,9 +267,9 @@ pub(super) fn mark_of(level: Level) -> Mark {
 
 /// The usual value of a mark, but with a beginning whose bytes have the order of the tokens. So etcd can compare a
 /// token with it.
-pub(super) fn write_level(level: Level, raised_by: Option<&RaiseRecord>) -> Vec<u8> {
+pub(super) fn write_level(level: MarkLevel, raised_by: Option<&RaiseRecord>) -> Vec<u8> {
     let vacant = if level.is_vacant { r#""vacant":true,"# } else { "" };
-    let head = format!(r#"{}",{vacant}"#, order(level.format, level.token));
+    let head = format!(r#"{}",{vacant}"#, order_prefix(level.format, level.token));
     [
         head.as_bytes(),
         &values::write_mark(&mark_of(level), raised_by)[1..],
@@ -272,49 +278,49 @@ pub(super) fn write_level(level: Level, raised_by: Option<&RaiseRecord>) -> Vec<
 }
 
 /// Sorts before the value of a mark with this token, and after all with lower ones.
-pub(super) fn order(format: TokenFormat, token: Token) -> String {
+pub(super) fn order_prefix(format: TokenFormat, token: Token) -> String {
     let kind = if format == TokenFormat::Pair { 'p' } else { 'n' };
     format!(r#"{{"order":"{kind}{:032x}"#, { token.0 })
 }
 
-pub(super) fn read_level(kv: &KeyValue) -> Result<Level, OpenError> {
+pub(super) fn read_level(kv: &KeyValue) -> Result<MarkLevel, EtcdOpenError> {
     let mark = values::read_key(kv, values::read_mark)?;
     Ok(level_of(mark, read::<MarkExtras>(kv)?.vacant))
 }
 
-fn level_of(mark: Mark, is_vacant: bool) -> Level {
-    Level {
+fn level_of(mark: Mark, is_vacant: bool) -> MarkLevel {
+    MarkLevel {
         token: mark.token,
         format: mark.format,
         is_vacant,
     }
 }
 
-pub(super) fn read<T: DeserializeOwned>(kv: &KeyValue) -> Result<T, OpenError> {
+pub(super) fn read<T: DeserializeOwned>(kv: &KeyValue) -> Result<T, EtcdOpenError> {
     values::read_key(kv, |value| values::read_up_to(FORMAT_ALL, value))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Level, Token, TokenFormat, order, values, write_level};
+    use super::{MarkLevel, Token, TokenFormat, order_prefix, values, write_level};
 
     #[test]
     fn marks_sort_like_their_tokens_and_the_other_mode_reads_them() {
         let format = TokenFormat::Integer;
         for token in [0, 9, 10, 255, 256, u128::from(u64::MAX) - 1].map(Token) {
             for is_vacant in [false, true] {
-                let level = Level {
+                let level = MarkLevel {
                     token,
                     format,
                     is_vacant,
                 };
                 let value = write_level(level, None);
-                assert!(order(format, token).as_bytes() < &value[..]);
-                assert!(&value[..] < order(format, Token(token.0 + 1)).as_bytes());
-                assert!(&value[..] < order(TokenFormat::Pair, Token(0)).as_bytes());
+                assert!(order_prefix(format, token).as_bytes() < &value[..]);
+                assert!(&value[..] < order_prefix(format, Token(token.0 + 1)).as_bytes());
+                assert!(&value[..] < order_prefix(TokenFormat::Pair, Token(0)).as_bytes());
                 let mark = values::read_mark(&value).unwrap();
                 assert_eq!(mark.token, token);
-                assert!(&values::write_mark(&mark, None)[..] < order(format, Token(0)).as_bytes());
+                assert!(&values::write_mark(&mark, None)[..] < order_prefix(format, Token(0)).as_bytes());
             }
         }
     }

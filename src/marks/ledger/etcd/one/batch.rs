@@ -7,15 +7,15 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 use etcd_client::{Compare, CompareOp, KeyValue, TxnOp};
 use siphasher::sip128::{Hasher128, SipHasher13};
 
-use crate::decide::owner::{Attempt, Revision, StoredMark};
-use crate::marks::ledger::Change;
-use crate::marks::ledger::etcd::OpenError;
-use crate::marks::ledger::etcd::cluster::Parts;
-use crate::marks::ledger::etcd::jobs::Pending;
+use crate::decide::owner::{MarkWriteAttempt, Revision, StoredMark};
+use crate::marks::ledger::MarkChange;
+use crate::marks::ledger::etcd::EtcdOpenError;
+use crate::marks::ledger::etcd::cluster::TxnParts;
+use crate::marks::ledger::etcd::jobs::QueuedChange;
 use crate::marks::ledger::etcd::raisers;
-use crate::marks::ledger::etcd::values::{self, Keys};
+use crate::marks::ledger::etcd::values::{self, PrefixKeys};
 
-impl Pending {
+impl QueuedChange {
     /// About how many bytes this change adds to a request. The name is in the comparison, in the write and in
     /// the read.
     fn bytes(&self) -> usize {
@@ -27,14 +27,14 @@ impl Pending {
 
 /// The largest transaction that the server takes. If it refuses one, the bounds shrink, and stay so.
 #[derive(Debug)]
-pub(super) struct Bounds {
+pub(super) struct TransactionLimits {
     pub(super) count: usize,
     pub(super) bytes: usize,
 }
 
-impl Bounds {
+impl TransactionLimits {
     /// By default, etcd takes 128 operations and 1.5 MiB. Three comparisons are for the owner, the floors and the stamp.
-    pub(super) const USUAL: Bounds = Bounds {
+    pub(super) const USUAL: TransactionLimits = TransactionLimits {
         count: 125,
         bytes: 1024 * 1024,
     };
@@ -50,8 +50,8 @@ impl Bounds {
     }
 
     /// Takes the next changes that fit into one transaction. It can change each mark only once.
-    pub(super) fn take(&self, queue: &mut VecDeque<Pending>) -> Vec<Pending> {
-        let mut batch: Vec<Pending> = Vec::new();
+    pub(super) fn take(&self, queue: &mut VecDeque<QueuedChange>) -> Vec<QueuedChange> {
+        let mut batch: Vec<QueuedChange> = Vec::new();
         let mut names = HashSet::new();
         let (mut keys, mut bytes) = (0, 0);
         while let Some(next) = queue.front() {
@@ -70,33 +70,33 @@ impl Bounds {
 
 /// The marks as etcd holds them, as far as this owner knows. To save memory, the keys are random hashes of
 /// the names. If two names had the same hash, a comparison would fail, and the mark would be read again.
-pub(super) struct Marks {
+pub(super) struct KnownMarks {
     known: HashMap<[u64; 2], StoredMark>,
     keys: (u64, u64),
 }
 
-impl Marks {
-    pub(super) fn new() -> Marks {
+impl KnownMarks {
+    pub(super) fn new() -> KnownMarks {
         let draw = |n: u8| RandomState::new().hash_one(n);
-        Marks {
+        KnownMarks {
             known: HashMap::new(),
             keys: (draw(1), draw(2)),
         }
     }
 
-    pub(super) fn learn(&mut self, name: &str, mark: StoredMark) {
-        self.known.insert(self.place(name), mark);
+    pub(super) fn insert(&mut self, name: &str, mark: StoredMark) {
+        self.known.insert(self.hash_of(name), mark);
     }
 
     pub(super) fn forget(&mut self, name: &str) {
-        self.known.remove(&self.place(name));
+        self.known.remove(&self.hash_of(name));
     }
 
     pub(super) fn get(&self, name: &str) -> Option<StoredMark> {
-        self.known.get(&self.place(name)).copied()
+        self.known.get(&self.hash_of(name)).copied()
     }
 
-    fn place(&self, name: &str) -> [u64; 2] {
+    fn hash_of(&self, name: &str) -> [u64; 2] {
         let mut hasher = SipHasher13::new_with_keys(self.keys.0, self.keys.1);
         hasher.write(name.as_bytes());
         let hash = hasher.finish128();
@@ -104,9 +104,9 @@ impl Marks {
     }
 
     /// What a transaction with this change would attempt now.
-    pub(super) fn attempt(&self, change: &Change) -> Attempt {
+    pub(super) fn attempt(&self, change: &MarkChange) -> MarkWriteAttempt {
         let known = self.get(change.name());
-        Attempt {
+        MarkWriteAttempt {
             token: change.mark().token,
             reset: change.is_reset(),
             known: known.map_or(Revision(0), |known| known.revision),
@@ -115,7 +115,7 @@ impl Marks {
 
     /// Whether the transaction has to write the mark. If the mark is high enough already, the transaction
     /// only verifies that it is still there.
-    pub(super) fn writes(&self, change: &Change) -> bool {
+    pub(super) fn writes(&self, change: &MarkChange) -> bool {
         change.sets_mark(self.get(change.name()).map(|known| known.token))
     }
 
@@ -123,16 +123,16 @@ impl Marks {
     /// them; otherwise it reads them. `audit` is the number of its first entry in the audit trail.
     pub(super) fn transaction(
         &self,
-        keys: &Keys,
+        keys: &PrefixKeys,
         guards: (Vec<Compare>, Vec<TxnOp>),
-        batch: &[Pending],
+        batch: &[QueuedChange],
         mut audit: u64,
-    ) -> Parts {
+    ) -> TxnParts {
         let (mut when, mut otherwise) = guards;
         let mut then = Vec::new();
         for pending in batch {
             let change = &pending.change;
-            if !change.is_note() {
+            if !change.is_audit_only() {
                 let key = keys.mark(change.name());
                 let known = self.attempt(change).known;
                 when.push(Compare::mod_revision(key.clone(), CompareOp::Equal, known.0));
@@ -142,7 +142,7 @@ impl Marks {
                 }
                 otherwise.push(TxnOp::get(key, None));
             }
-            if let Some(record) = pending.record() {
+            if let Some(record) = pending.audit_value() {
                 let key = keys.audit(audit);
                 audit += 1;
                 when.push(Compare::create_revision(key.clone(), CompareOp::Equal, 0));
@@ -150,7 +150,7 @@ impl Marks {
                 otherwise.push(TxnOp::get(key, None));
             }
         }
-        Parts {
+        TxnParts {
             when,
             then,
             otherwise,
@@ -159,7 +159,7 @@ impl Marks {
 }
 
 /// A mark that a refused transaction has read.
-pub(super) fn held(kv: &KeyValue) -> Result<StoredMark, OpenError> {
+pub(super) fn stored_mark(kv: &KeyValue) -> Result<StoredMark, EtcdOpenError> {
     Ok(StoredMark {
         token: values::read_key(kv, values::read_mark)?.token,
         revision: Revision(kv.mod_revision()),
@@ -175,10 +175,10 @@ mod tests {
     use std::sync::Arc;
     use std::sync::mpsc::channel;
 
-    use super::{Bounds, Marks, Pending};
+    use super::{KnownMarks, QueuedChange, TransactionLimits};
     use crate::base::{Token, TokenFormat};
     use crate::decide::owner::{Revision, StoredMark};
-    use crate::marks::ledger::{Audit, Change, Mark, StoreError};
+    use crate::marks::ledger::{LedgerError, Mark, MarkChange, ResetAudit};
 
     fn mark(token: u128) -> Mark {
         Mark {
@@ -188,29 +188,29 @@ mod tests {
         }
     }
 
-    fn raise(name: &str, token: u128) -> Pending {
-        let change = Change::Raise {
+    fn raise(name: &str, token: u128) -> QueuedChange {
+        let change = MarkChange::Raise {
             name: Arc::from(name),
             mark: mark(token),
         };
-        Pending::new(change, None, Box::new(|_| {}))
+        QueuedChange::new(change, None, Box::new(|_| {}))
     }
 
-    fn reset(name: &str) -> Pending {
-        let audit = Audit {
+    fn reset(name: &str) -> QueuedChange {
+        let audit = ResetAudit {
             from: String::new(),
             reason: "r".into(),
             by: String::new(),
         };
-        let change = Change::Reset {
+        let change = MarkChange::Reset {
             name: Arc::from(name),
             mark: mark(1),
             audit,
         };
-        Pending::new(change, None, Box::new(|_| {}))
+        QueuedChange::new(change, None, Box::new(|_| {}))
     }
 
-    fn sizes(bounds: &Bounds, queue: Vec<Pending>) -> Vec<usize> {
+    fn sizes(bounds: &TransactionLimits, queue: Vec<QueuedChange>) -> Vec<usize> {
         let mut queue = VecDeque::from(queue);
         let mut sizes = vec![];
         while !queue.is_empty() {
@@ -222,39 +222,42 @@ mod tests {
     #[test]
     fn a_transaction_takes_what_fits_and_each_mark_once() {
         let many = (0..300).map(|n| raise(&n.to_string(), 1)).collect();
-        assert_eq!(sizes(&Bounds::USUAL, many), [125, 125, 50]);
+        assert_eq!(sizes(&TransactionLimits::USUAL, many), [125, 125, 50]);
         assert_eq!(
-            sizes(&Bounds::USUAL, vec![raise("a", 1), raise("b", 1), raise("a", 2)]),
+            sizes(
+                &TransactionLimits::USUAL,
+                vec![raise("a", 1), raise("b", 1), raise("a", 2)]
+            ),
             [2, 1]
         );
         let mixed = vec![raise("a", 1), reset("b"), raise("c", 1), raise("d", 1)];
-        assert_eq!(sizes(&Bounds::USUAL, mixed), [4]);
+        assert_eq!(sizes(&TransactionLimits::USUAL, mixed), [4]);
         let resets = (0..100).map(|n| reset(&n.to_string())).collect();
-        assert_eq!(sizes(&Bounds::USUAL, resets), [62, 38]);
+        assert_eq!(sizes(&TransactionLimits::USUAL, resets), [62, 38]);
         let long = "x".repeat(120_000);
         let long = (0..5).map(|n| raise(&format!("{long}{n}"), 1)).collect();
-        assert_eq!(sizes(&Bounds::USUAL, long), [2, 2, 1]);
-        let small = Bounds { count: 1, bytes: 1 };
+        assert_eq!(sizes(&TransactionLimits::USUAL, long), [2, 2, 1]);
+        let small = TransactionLimits { count: 1, bytes: 1 };
         assert_eq!(sizes(&small, vec![raise("a", 1), raise("b", 1)]), [1, 1]);
     }
 
     #[test]
-    fn what_is_dropped_has_an_answer() {
-        let (tell, told) = channel();
+    fn what_is_dropped_has_a_response() {
+        let (notify, to_ledger_error) = channel();
         let change = raise("a", 1).change.clone();
-        let done = move |result: Result<(), StoreError>| tell.send(result).unwrap();
-        drop(Pending::new(change, None, Box::new(done)));
-        assert!(matches!(told.recv(), Ok(Err(StoreError::NotOwner))));
+        let done = move |result: Result<(), LedgerError>| notify.send(result).unwrap();
+        drop(QueuedChange::new(change, None, Box::new(done)));
+        assert!(matches!(to_ledger_error.recv(), Ok(Err(LedgerError::NotOwner))));
     }
 
     #[test]
     fn marks_are_known_by_the_name_whole() {
-        let mut marks = Marks::new();
+        let mut marks = KnownMarks::new();
         let held = StoredMark {
             token: Token(u128::MAX - 1),
             revision: Revision(7),
         };
-        marks.learn("a", held);
+        marks.insert("a", held);
         assert_eq!(marks.get("a"), Some(held));
         assert_eq!(marks.get("b"), None);
         assert!(!marks.writes(&raise("a", 5).change));

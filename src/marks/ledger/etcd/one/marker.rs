@@ -6,21 +6,21 @@ use std::time::Duration;
 
 use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp, TxnResponse};
 
+use crate::base::backoff::Backoff;
 use crate::base::clock::wall_ms;
-use crate::base::pause::Pause;
-use crate::decide::owner::{Marker, at_the_end, settled_in};
-use crate::marks::ledger::StoreError;
-use crate::marks::ledger::etcd::cluster::{Cluster, keys_read};
-use crate::marks::ledger::etcd::failure::Failure;
+use crate::decide::owner::{RunMarker, at_the_end, settled_in};
+use crate::marks::ledger::LedgerError;
+use crate::marks::ledger::etcd::cluster::{EtcdCluster, keys_read};
+use crate::marks::ledger::etcd::error::EtcdError;
 use crate::marks::ledger::etcd::leases::revoke;
 use crate::marks::ledger::etcd::settings::DEADLINE;
-use crate::marks::ledger::etcd::tenure::Tenure;
+use crate::marks::ledger::etcd::term::OwnerTerm;
 use crate::marks::ledger::etcd::values::{self, MarkerValue};
 
 /// Writes the marker for one tenure.
 pub(in crate::marks::ledger::etcd) struct MarkerWriter<'t> {
-    pub(in crate::marks::ledger::etcd) cluster: &'t Cluster,
-    pub(in crate::marks::ledger::etcd) tenure: &'t Tenure,
+    pub(in crate::marks::ledger::etcd) cluster: &'t EtcdCluster,
+    pub(in crate::marks::ledger::etcd) term: &'t OwnerTerm,
     /// The largest `settle_after` that the marker may hold now.
     pub(in crate::marks::ledger::etcd) settle_after: Cell<Duration>,
 }
@@ -28,47 +28,47 @@ pub(in crate::marks::ledger::etcd) struct MarkerWriter<'t> {
 impl MarkerWriter<'_> {
     /// Writes the marker with this `settle_after`, because the wait after an unclean end is over, or the
     /// configuration has changed.
-    pub(super) async fn settle(&self, settle_after: Duration) -> Result<(), StoreError> {
+    pub(super) async fn settle(&self, settle_after: Duration) -> Result<(), LedgerError> {
         self.settle_after.set(self.settle_after.get().max(settle_after));
         let write = self.put(settled_in(settle_after));
         let transaction = Txn::new().when([self.still_owner()]).and_then([write]);
         match self.cluster.transact(&transaction).await {
-            Ok(answer) if answer.succeeded() => {
+            Ok(response) if response.succeeded() => {
                 self.settle_after.set(settle_after);
                 Ok(())
             }
-            Ok(_) => Err(StoreError::NotOwner),
-            Err(failure) => Err(failure.told()),
+            Ok(_) => Err(LedgerError::NotOwner),
+            Err(failure) => Err(failure.to_ledger_error()),
         }
     }
 
     /// Gives the prefix up. One transaction deletes the owner's key, and writes into the marker that this
     /// instance has stopped. `clean` says that everything is settled too.
-    pub(in crate::marks::ledger::etcd) async fn resign(&self, clean: bool) -> Result<(), StoreError> {
+    pub(in crate::marks::ledger::etcd) async fn resign(&self, clean: bool) -> Result<(), LedgerError> {
         // This comes first, because another instance may be the owner as soon as the transaction takes
         // effect.
-        self.tenure.end("the ledger was closed");
+        self.term.end("the ledger was closed");
         let own = self.cluster.settings.settle_after.get();
         let marker = at_the_end(clean, own).unwrap_or_else(|| settled_in(self.settle_after.get().max(own)));
         let released = tokio::time::timeout(RELEASE_MAX, self.release(marker)).await;
         // This deletes the owner's key also if etcd is too full for the marker. If it fails, the lease runs
         // out by itself.
-        let _done = tokio::time::timeout(DEADLINE, revoke(self.cluster, self.tenure.lease.id)).await;
+        let _done = tokio::time::timeout(DEADLINE, revoke(self.cluster, self.term.lease.id)).await;
         match released {
             // The stop of a standby doesn't fail because etcd is unreachable.
-            _ if self.tenure.is_long_lapsed.load(Ordering::Relaxed) => Ok(()),
-            Ok(Err(StoreError::Full(_))) if !clean => Ok(()),
+            _ if self.term.is_long_expired.load(Ordering::Relaxed) => Ok(()),
+            Ok(Err(LedgerError::Full(_))) if !clean => Ok(()),
             Ok(result) => result,
-            Err(_elapsed) => Err(StoreError::Away(
+            Err(_elapsed) => Err(LedgerError::Away(
                 "the ownership could not be given up in time".to_owned(),
             )),
         }
     }
 
-    async fn release(&self, marker: Marker) -> Result<(), StoreError> {
+    async fn release(&self, marker: RunMarker) -> Result<(), LedgerError> {
         let keys = &self.cluster.keys;
         let mut writes = vec![self.put(marker), TxnOp::delete(keys.owner(), None)];
-        if marker.clean && !self.tenure.keeps_sessions.load(Ordering::SeqCst) {
+        if marker.clean && !self.term.keeps_sessions.load(Ordering::SeqCst) {
             writes.push(TxnOp::delete(
                 keys.sessions(),
                 Some(DeleteOptions::new().with_prefix()),
@@ -78,22 +78,22 @@ impl MarkerWriter<'_> {
             .when([self.still_owner()])
             .and_then(writes)
             .or_else([TxnOp::get(keys.marker(), None)]);
-        let answer = self.transact_until_answered(&transaction).await?;
-        if answer.succeeded() || self.write_without_key(marker, &answer).await? || !marker.clean {
+        let response = self.transact_until_answered(&transaction).await?;
+        if response.succeeded() || self.write_without_key(marker, &response).await? || !marker.clean {
             // After an unclean end only the owner's key had to go, and it is gone.
             return Ok(());
         }
-        Err(StoreError::NotOwner)
+        Err(LedgerError::NotOwner)
     }
 
     /// The owner's key is gone: its lease has ended, or an earlier attempt without an answer has taken
     /// effect. Writes the marker all the same, unless another instance has taken over. `refused` has read it.
-    async fn write_without_key(&self, marker: Marker, refused: &TxnResponse) -> Result<bool, StoreError> {
+    async fn write_without_key(&self, marker: RunMarker, refused: &TxnResponse) -> Result<bool, LedgerError> {
         let Some(found) = keys_read(refused).next().flatten() else {
             return Ok(false);
         };
         let value = values::read::<MarkerValue>(found.value()).ok();
-        let Some(value) = value.filter(|value| value.by == self.tenure.id) else {
+        let Some(value) = value.filter(|value| value.by == self.term.id) else {
             return Ok(false);
         };
         if value.clean {
@@ -106,14 +106,16 @@ impl MarkerWriter<'_> {
     }
 
     /// Sends a transaction until etcd answers.
-    async fn transact_until_answered(&self, transaction: &Txn) -> Result<TxnResponse, StoreError> {
-        let mut pause = Pause::new(PAUSE_MIN, PAUSE_MAX);
+    async fn transact_until_answered(&self, transaction: &Txn) -> Result<TxnResponse, LedgerError> {
+        let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         loop {
             match self.cluster.transact(transaction).await {
-                Ok(answer) => return Ok(answer),
+                Ok(response) => return Ok(response),
                 // Another history doesn't have this owner's key.
-                Err(failure) if failure.is_of_the_cluster() || matches!(failure, Failure::Foreign(_)) => {
-                    return Err(failure.told());
+                Err(failure)
+                    if failure.is_cluster_wide() || matches!(failure, EtcdError::ForeignHistory(_)) =>
+                {
+                    return Err(failure.to_ledger_error());
                 }
                 Err(_) => tokio::time::sleep(pause.next()).await,
             }
@@ -121,15 +123,11 @@ impl MarkerWriter<'_> {
     }
 
     fn still_owner(&self) -> Compare {
-        Compare::create_revision(
-            self.cluster.keys.owner(),
-            CompareOp::Equal,
-            self.tenure.revision.0,
-        )
+        Compare::create_revision(self.cluster.keys.owner(), CompareOp::Equal, self.term.revision.0)
     }
 
-    fn put(&self, marker: Marker) -> TxnOp {
-        let value = MarkerValue::new(marker, self.tenure.lease_to_record(), &self.tenure.id, wall_ms());
+    fn put(&self, marker: RunMarker) -> TxnOp {
+        let value = MarkerValue::new(marker, self.term.lease_to_record(), &self.term.id, wall_ms());
         TxnOp::put(self.cluster.keys.marker(), values::json(&value), None)
     }
 }

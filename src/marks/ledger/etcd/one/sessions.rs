@@ -16,119 +16,121 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::base::pause::Pause;
-use crate::decide::proof::{Leftovers, Reach, Session, SessionRecord};
-use crate::marks::ledger::etcd::cluster::Cluster;
-use crate::marks::ledger::etcd::failure::Failure;
-use crate::marks::ledger::etcd::jobs::Caller;
+use crate::base::backoff::Backoff;
+use crate::decide::proof::{SessionRecord, StoreSession, UncleanRunRecord, UpstreamReach};
+use crate::marks::ledger::etcd::cluster::EtcdCluster;
+use crate::marks::ledger::etcd::error::EtcdError;
+use crate::marks::ledger::etcd::jobs::WaitingCaller;
 use crate::marks::ledger::etcd::pages::all_below;
-use crate::marks::ledger::etcd::tenure::Tenure;
-use crate::marks::ledger::etcd::values::{after_all_that_start_with, read_session, write_session};
-use crate::marks::ledger::{Done, Sessions, StoreError};
+use crate::marks::ledger::etcd::term::OwnerTerm;
+use crate::marks::ledger::etcd::values::{prefix_range_end, read_session, write_session};
+use crate::marks::ledger::{CommitCallback, LedgerError, SessionRecorder};
 
 /// The ledger's side of the record.
-pub(in crate::marks::ledger::etcd) struct OwnSessions {
-    notes: UnboundedSender<Note>,
+pub(in crate::marks::ledger::etcd) struct OwnerSessions {
+    events: UnboundedSender<SessionEvent>,
     /// The sessions of earlier runs. `None` if they have left no key.
-    left: Mutex<Option<Vec<SessionRecord>>>,
+    leftovers: Mutex<Option<Vec<SessionRecord>>>,
     keeps: Arc<AtomicBool>,
 }
 
-enum Note {
-    Record(u64, Session, Caller),
+enum SessionEvent {
+    Record(u64, StoreSession, WaitingCaller),
     Erase(u64),
-    DropLeft,
+    DropLeftovers,
 }
 
-impl Sessions for OwnSessions {
-    fn describe(&self, _reaches: &[Reach]) -> Result<(), StoreError> {
+impl SessionRecorder for OwnerSessions {
+    fn record_reaches(&self, _reaches: &[UpstreamReach]) -> Result<(), LedgerError> {
         Ok(())
     }
 
-    fn record(&self, number: u64, session: Session, done: Done) {
+    fn record(&self, number: u64, session: StoreSession, done: CommitCallback) {
         // If the tenure is over, the note is dropped here, which answers it.
-        let _refused = self.notes.send(Note::Record(number, session, Caller::new(done)));
+        let _refused = self
+            .events
+            .send(SessionEvent::Record(number, session, WaitingCaller::new(done)));
     }
 
     fn erase(&self, number: u64) {
-        let _refused = self.notes.send(Note::Erase(number));
+        let _refused = self.events.send(SessionEvent::Erase(number));
     }
 
-    fn left(&self) -> Option<Leftovers> {
-        self.left.lock().clone().map(|sessions| Leftovers {
+    fn leftovers(&self) -> Option<UncleanRunRecord> {
+        self.leftovers.lock().clone().map(|sessions| UncleanRunRecord {
             sessions,
-            ..Leftovers::default()
+            ..UncleanRunRecord::default()
         })
     }
 
-    fn keep(&self) {
+    fn keep_after_stop(&self) {
         self.keeps.store(true, Ordering::SeqCst);
     }
 
-    fn drop_left(&self) {
-        if self.left.lock().take().is_some() {
-            let _refused = self.notes.send(Note::DropLeft);
+    fn drop_leftovers(&self) {
+        if self.leftovers.lock().take().is_some() {
+            let _refused = self.events.send(SessionEvent::DropLeftovers);
         }
     }
 }
 
 /// Writes the keys, beside the writer of the marks. It holds one entry for each session that is open or has a key.
 pub(in crate::marks::ledger::etcd) struct SessionWriter<'t> {
-    cluster: &'t Cluster,
-    tenure: &'t Tenure,
-    notes: UnboundedReceiver<Note>,
+    cluster: &'t EtcdCluster,
+    term: &'t OwnerTerm,
+    events: UnboundedReceiver<SessionEvent>,
     /// The values that etcd is not known to have.
     unstored: BTreeMap<u64, Vec<u8>>,
     /// The open sessions that may have a key.
     sent: BTreeSet<u64>,
     /// The ended sessions that may have a key.
     ended: BTreeSet<u64>,
-    drops_left: bool,
+    drops_leftovers: bool,
     /// The callers, each with its session and the end of its wait.
-    waiting: VecDeque<(u64, Instant, Caller)>,
+    waiting: VecDeque<(u64, Instant, WaitingCaller)>,
     /// Whether etcd has not taken the latest transaction in time. Then nobody waits for it.
     is_behind: bool,
     operations_max: usize,
 }
 
 /// What one transaction does.
-struct Step {
+struct SessionBatch {
     puts: Vec<u64>,
     deletions: Vec<u64>,
-    drops_left: bool,
+    drops_leftovers: bool,
 }
 
 /// Reads what earlier runs have left, whichever mode they had. Tries again until this succeeds.
 pub(in crate::marks::ledger::etcd) async fn begin<'t>(
-    cluster: &'t Cluster,
-    tenure: &'t Tenure,
-) -> (OwnSessions, SessionWriter<'t>) {
-    let mut pause = Pause::new(PAUSE_MIN, PAUSE_MAX);
+    cluster: &'t EtcdCluster,
+    term: &'t OwnerTerm,
+) -> (OwnerSessions, SessionWriter<'t>) {
+    let mut pause = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     let keys = loop {
         match all_below(cluster, &cluster.keys.sessions()).await {
             Ok(keys) => break keys,
             // fencegate writes no such value.
-            Err(Failure::AnswerTooLarge) => break Vec::new(),
+            Err(EtcdError::ResponseTooLarge) => break Vec::new(),
             Err(_) => sleep(pause.next()).await,
         }
     };
     // Without a value that can't be read, the wait is still as long as without any record.
     let sessions = keys.iter().filter_map(|key| read_session(key.value()).ok());
-    let left = (!keys.is_empty()).then(|| sessions.collect());
-    let (sender, notes) = unbounded_channel();
-    let sessions = OwnSessions {
-        notes: sender,
-        left: Mutex::new(left),
-        keeps: Arc::clone(&tenure.keeps_sessions),
+    let leftovers = (!keys.is_empty()).then(|| sessions.collect());
+    let (sender, events) = unbounded_channel();
+    let sessions = OwnerSessions {
+        events: sender,
+        leftovers: Mutex::new(leftovers),
+        keeps: Arc::clone(&term.keeps_sessions),
     };
     let writer = SessionWriter {
         cluster,
-        tenure,
-        notes,
+        term,
+        events,
         unstored: BTreeMap::new(),
         sent: BTreeSet::new(),
         ended: BTreeSet::new(),
-        drops_left: false,
+        drops_leftovers: false,
         waiting: VecDeque::new(),
         is_behind: false,
         operations_max: OPERATIONS_MAX,
@@ -139,23 +141,23 @@ pub(in crate::marks::ledger::etcd) async fn begin<'t>(
 impl SessionWriter<'_> {
     /// Works until it is dropped with the tenure. The callers that still wait then get a refusal.
     pub(in crate::marks::ledger::etcd) async fn run(mut self) -> Infallible {
-        let (cluster, mut pause) = (self.cluster, Pause::new(PAUSE_MIN, PAUSE_MAX));
+        let (cluster, mut pause) = (self.cluster, Backoff::new(PAUSE_MIN, PAUSE_MAX));
         loop {
             self.wait_for_work().await;
-            let step = self.next_step();
-            let transaction = self.transaction(&step);
-            match self.while_listening(cluster.transact(&transaction)).await {
-                Ok(answer) if answer.succeeded() => {
-                    self.landed(&step);
+            let batch = self.next_batch();
+            let transaction = self.transaction(&batch);
+            match self.while_handling_events(cluster.transact(&transaction)).await {
+                Ok(response) if response.succeeded() => {
+                    self.apply_success(&batch);
                     pause.reset();
                 }
-                Err(Failure::TooManyOperations | Failure::RequestTooLarge) if self.operations_max > 1 => {
+                Err(EtcdError::TooManyOperations | EtcdError::RequestTooLarge) if self.operations_max > 1 => {
                     self.operations_max /= 2;
                 }
                 // A refusal means that the tenure is over, which the renewal notices.
                 Ok(_) | Err(_) => {
                     self.fall_behind();
-                    self.while_listening(sleep(pause.next())).await;
+                    self.while_handling_events(sleep(pause.next())).await;
                 }
             }
         }
@@ -164,119 +166,123 @@ impl SessionWriter<'_> {
     /// Returns when a key is to be written, or when deletions have waited for a while.
     async fn wait_for_work(&mut self) {
         let mut due = None;
-        while self.unstored.is_empty() && !self.drops_left && self.ended.len() < self.operations_max {
+        while self.unstored.is_empty() && !self.drops_leftovers && self.ended.len() < self.operations_max {
             if !self.ended.is_empty() {
                 due.get_or_insert_with(|| Instant::now() + DELETE_AFTER);
             }
             tokio::select! {
-                Some(note) = self.notes.recv() => self.take(note),
+                Some(event) = self.events.recv() => self.handle_event(event),
                 () = until(due) => return,
             }
         }
-        while let Ok(note) = self.notes.try_recv() {
-            self.take(note);
+        while let Ok(event) = self.events.try_recv() {
+            self.handle_event(event);
         }
     }
 
     /// Takes notes during the work, and lets the callers go on that have waited too long.
-    async fn while_listening<T>(&mut self, work: impl Future<Output = T>) -> T {
+    async fn while_handling_events<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         loop {
             let first_end = self.waiting.front().map(|(_, end, _)| *end);
             // No branch loses anything if another one wins.
             tokio::select! {
                 out = &mut work => return out,
-                Some(note) = self.notes.recv() => self.take(note),
+                Some(event) = self.events.recv() => self.handle_event(event),
                 () = until(first_end) => self.fall_behind(),
             }
         }
     }
 
-    fn take(&mut self, note: Note) {
-        match note {
-            Note::Record(number, session, mut caller) => {
+    fn handle_event(&mut self, event: SessionEvent) {
+        match event {
+            SessionEvent::Record(number, session, mut caller) => {
                 self.unstored.insert(number, write_session(&session));
-                if self.is_behind || self.cluster.trouble().is_some() {
-                    caller.tell(Ok(()));
+                if self.is_behind || self.cluster.last_error().is_some() {
+                    caller.notify(Ok(()));
                 } else {
                     self.waiting
-                        .push_back((number, Instant::now() + PATIENCE, caller));
+                        .push_back((number, Instant::now() + RECORD_TIMEOUT, caller));
                 }
             }
-            Note::Erase(number) => {
+            SessionEvent::Erase(number) => {
                 self.unstored.remove(&number);
                 self.ended.extend(self.sent.take(&number));
-                self.answer_stored();
+                self.notify_stored();
             }
-            Note::DropLeft => self.drops_left = true,
+            SessionEvent::DropLeftovers => self.drops_leftovers = true,
         }
     }
 
     fn fall_behind(&mut self) {
         self.is_behind = true;
         for (.., mut caller) in self.waiting.drain(..) {
-            caller.tell(Ok(()));
+            caller.notify(Ok(()));
         }
     }
 
     /// The sessions come in the order of their numbers, or nearly so.
-    fn answer_stored(&mut self) {
+    fn notify_stored(&mut self) {
         let unstored = &self.unstored;
         while let Some((.., mut caller)) = self
             .waiting
             .pop_front_if(|(number, ..)| !unstored.contains_key(number))
         {
-            caller.tell(Ok(()));
+            caller.notify(Ok(()));
         }
     }
 
-    fn next_step(&mut self) -> Step {
-        let room = if self.drops_left { 0 } else { self.operations_max };
+    fn next_batch(&mut self) -> SessionBatch {
+        let room = if self.drops_leftovers {
+            0
+        } else {
+            self.operations_max
+        };
         // Deletions get their share, so that a stream of new sessions can't hold them up.
         let deletions = self.ended.len().min(room / 2);
         let puts: Vec<u64> = self.unstored.keys().copied().take(room - deletions).collect();
         self.sent.extend(&puts);
-        Step {
+        SessionBatch {
             deletions: self.ended.iter().copied().take(room - puts.len()).collect(),
             puts,
-            drops_left: self.drops_left,
+            drops_leftovers: self.drops_leftovers,
         }
     }
 
     /// It can be repeated. A put that arrives after its key's deletion leaves that key to the next owner.
-    fn transaction(&self, step: &Step) -> Txn {
-        let (keys, revision) = (&self.cluster.keys, self.tenure.revision.0);
+    fn transaction(&self, batch: &SessionBatch) -> Txn {
+        let (keys, revision) = (&self.cluster.keys, self.term.revision.0);
         let all = keys.sessions();
-        let own = format!("{all}{}/", self.tenure.id);
+        let own = format!("{all}{}/", self.term.id);
         let key = |number: &u64| format!("{own}{number}");
         let put = |number| TxnOp::put(key(number), self.unstored[number].clone(), None);
-        let mut operations: Vec<TxnOp> = step.puts.iter().map(put).collect();
+        let mut operations: Vec<TxnOp> = batch.puts.iter().map(put).collect();
         operations.extend(
-            step.deletions
+            batch
+                .deletions
                 .iter()
                 .map(|number| TxnOp::delete(key(number), None)),
         );
-        if step.drops_left {
+        if batch.drops_leftovers {
             let delete =
                 |start: Vec<u8>, end| TxnOp::delete(start, Some(DeleteOptions::new().with_range(end)));
-            let [after_own, after_all] =
-                [&own, &all].map(|start| after_all_that_start_with(start.as_bytes()));
+            let [after_own, after_all] = [&own, &all].map(|start| prefix_range_end(start.as_bytes()));
             operations.extend([delete(all.into(), own.into_bytes()), delete(after_own, after_all)]);
         }
         let is_owner = Compare::create_revision(keys.owner(), CompareOp::Equal, revision);
         Txn::new().when([is_owner]).and_then(operations)
     }
 
-    fn landed(&mut self, step: &Step) {
-        for number in &step.puts {
+    fn apply_success(&mut self, batch: &SessionBatch) {
+        for number in &batch.puts {
             self.unstored.remove(number);
         }
-        for number in &step.deletions {
+        for number in &batch.deletions {
             self.ended.remove(number);
         }
-        self.drops_left &= !step.drops_left;
+        self.drops_leftovers &= !batch.drops_leftovers;
         self.is_behind = false;
-        self.answer_stored();
+        self.notify_stored();
     }
 }
 
@@ -288,7 +294,7 @@ async fn until(moment: Option<Instant>) {
 }
 
 /// How long a session's first write waits for its key.
-const PATIENCE: Duration = Duration::from_millis(250);
+const RECORD_TIMEOUT: Duration = Duration::from_millis(250);
 const DELETE_AFTER: Duration = Duration::from_secs(1);
 /// As many as etcd takes by default.
 const OPERATIONS_MAX: usize = 128;

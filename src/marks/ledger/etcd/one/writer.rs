@@ -11,64 +11,64 @@ use std::time::{Duration, Instant};
 use etcd_client::{KeyValue, TxnResponse};
 use tokio::sync::mpsc::UnboundedReceiver;
 
-use super::batch::{Bounds, Marks, held};
+use super::batch::{KnownMarks, TransactionLimits, stored_mark};
 use super::marker::MarkerWriter;
-use crate::base::pause::Pause;
-use crate::decide::owner::{Revision, StoredMark, Verdict, judge};
-use crate::marks::ledger::etcd::OpenError;
-use crate::marks::ledger::etcd::cluster::{Answer, Cluster, keys_read};
-use crate::marks::ledger::etcd::failure::Failure;
-use crate::marks::ledger::etcd::floors::{HeldFloors, Step};
-use crate::marks::ledger::etcd::jobs::{Job, Pending, WriterExit, over, read_aside};
-use crate::marks::ledger::etcd::pages::{ReadError, all_marks, next_audit};
+use crate::base::backoff::Backoff;
+use crate::decide::owner::{AttemptOutcome, Revision, StoredMark, judge};
+use crate::marks::ledger::etcd::EtcdOpenError;
+use crate::marks::ledger::etcd::cluster::{EtcdCluster, EtcdResponse, keys_read};
+use crate::marks::ledger::etcd::error::EtcdError;
+use crate::marks::ledger::etcd::floors::{FloorsUpdate, StoredFloors};
+use crate::marks::ledger::etcd::jobs::{AgentJob, QueuedChange, WriterExit, over, spawn_if_read};
+use crate::marks::ledger::etcd::pages::{EtcdReadError, all_marks, next_audit};
 use crate::marks::ledger::etcd::raisers::NewestMarks;
-use crate::marks::ledger::etcd::tenure::Tenure;
+use crate::marks::ledger::etcd::term::OwnerTerm;
 use crate::marks::ledger::etcd::values::{self, NAME_BYTES_MAX};
-use crate::marks::ledger::{FloorChange, Floors, NamedMarks, RaiseRecord, StoreError};
+use crate::marks::ledger::{FloorChange, Floors, LedgerError, NamedMarks, RaiseRecord};
 
-pub(in crate::marks::ledger::etcd) struct Writer {
-    cluster: Arc<Cluster>,
-    tenure: Arc<Tenure>,
-    marks: Marks,
+pub(in crate::marks::ledger::etcd) struct OwnerWriter {
+    cluster: Arc<EtcdCluster>,
+    term: Arc<OwnerTerm>,
+    marks: KnownMarks,
     newest: NewestMarks,
-    floors: HeldFloors,
-    bounds: Bounds,
+    floors: StoredFloors,
+    limits: TransactionLimits,
     next_audit: u64,
     on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
 }
 
-impl Writer {
+impl OwnerWriter {
     pub(in crate::marks::ledger::etcd) fn new(
-        cluster: Arc<Cluster>,
-        tenure: Arc<Tenure>,
+        cluster: Arc<EtcdCluster>,
+        term: Arc<OwnerTerm>,
         on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
-    ) -> Writer {
-        Writer {
+    ) -> OwnerWriter {
+        OwnerWriter {
             cluster,
-            tenure,
-            marks: Marks::new(),
+            term,
+            marks: KnownMarks::new(),
             newest: NewestMarks::default(),
-            floors: HeldFloors::default(),
-            bounds: Bounds::USUAL,
+            floors: StoredFloors::default(),
+            limits: TransactionLimits::USUAL,
             next_audit: 0,
             on_commit,
         }
     }
 
-    /// Reads all marks, which has to happen before [`Writer::run`]. `is_new` means that the prefix had no
+    /// Reads all marks, which has to happen before [`OwnerWriter::run`]. `is_new` means that the prefix had no
     /// marker.
     pub(in crate::marks::ledger::etcd) async fn load(
         &mut self,
         is_new: bool,
-    ) -> Result<NamedMarks, OpenError> {
-        let stored = all_marks(&self.cluster, self.tenure.revision.0, |kv| self.newest.see(kv)).await?;
+    ) -> Result<NamedMarks, EtcdOpenError> {
+        let stored = all_marks(&self.cluster, self.term.revision.0, |kv| self.newest.add(kv)).await?;
         if is_new && let Some(first) = stored.first() {
-            return Err(OpenError::Incomplete {
+            return Err(EtcdOpenError::Incomplete {
                 key: self.cluster.keys.marker(),
                 beside: self.cluster.keys.mark(&first.name),
             });
         }
-        let mut pause = Pause::new(LOAD_MIN, LOAD_MAX);
+        let mut pause = Backoff::new(LOAD_MIN, LOAD_MAX);
         self.next_audit = loop {
             match next_audit(&self.cluster).await {
                 Ok(next) => break next,
@@ -76,10 +76,10 @@ impl Writer {
             }
         };
         self.floors = loop {
-            match HeldFloors::read(&self.cluster, 0).await {
+            match StoredFloors::read(&self.cluster, 0).await {
                 Ok(floors) => break floors,
-                Err(ReadError::Fatal(error)) => return Err(error),
-                Err(ReadError::Failure(_)) => tokio::time::sleep(pause.next()).await,
+                Err(EtcdReadError::Fatal(error)) => return Err(error),
+                Err(EtcdReadError::Failure(_)) => tokio::time::sleep(pause.next()).await,
             }
         };
         let mut marks = Vec::with_capacity(stored.len());
@@ -88,18 +88,18 @@ impl Writer {
                 token: stored.mark.token,
                 revision: Revision(stored.revision),
             };
-            self.marks.learn(&stored.name, known);
+            self.marks.insert(&stored.name, known);
             marks.push((stored.name, stored.mark));
         }
         Ok(marks)
     }
 
-    /// The floors, after [`Writer::load`].
+    /// The floors, after [`OwnerWriter::load`].
     pub(in crate::marks::ledger::etcd) fn floors(&self) -> Floors {
         self.floors.floors.clone()
     }
 
-    /// The raisers of the newest marks, after [`Writer::load`].
+    /// The raisers of the newest marks, after [`OwnerWriter::load`].
     pub(in crate::marks::ledger::etcd) fn take_raisers(&mut self) -> Vec<(String, Arc<RaiseRecord>)> {
         std::mem::take(&mut self.newest).raisers(&self.cluster.keys)
     }
@@ -107,7 +107,7 @@ impl Writer {
     /// Does the jobs until the tenure is over or the ledger is closed.
     pub(in crate::marks::ledger::etcd) async fn run(
         &mut self,
-        jobs: &mut UnboundedReceiver<Job>,
+        jobs: &mut UnboundedReceiver<AgentJob>,
         marker: &MarkerWriter<'_>,
     ) -> WriterExit {
         // The job that came after some changes.
@@ -118,34 +118,34 @@ impl Writer {
                 None => jobs.recv().await,
             };
             match job {
-                Some(Job::Change(first)) => {
-                    self.tenure.gather();
+                Some(AgentJob::Change(first)) => {
+                    self.term.wait_for_submitters();
                     let mut changes = VecDeque::from([first]);
                     while next.is_none()
                         && let Ok(job) = jobs.try_recv()
                     {
                         match job {
-                            Job::Change(change) => changes.push_back(change),
+                            AgentJob::Change(change) => changes.push_back(change),
                             other => next = Some(other),
                         }
                     }
-                    if let Err(written) = self.changes(changes).await {
+                    if let Err(written) = self.commit_all(changes).await {
                         return written;
                     }
                 }
-                Some(Job::Floors(change, mut caller)) => match self.change_floors(&change).await {
-                    Ok(result) => caller.tell(result),
+                Some(AgentJob::Floors(change, mut caller)) => match self.change_floors(&change).await {
+                    Ok(result) => caller.notify(result),
                     Err(written) => return written,
                 },
-                Some(Job::Close(clean, reply)) => {
+                Some(AgentJob::Close(clean, reply)) => {
                     let result = marker.resign(clean).await;
                     return WriterExit::Closed(reply, result);
                 }
-                Some(Job::Settle(wait, reply)) => {
+                Some(AgentJob::Settle(wait, reply)) => {
                     let _gone = reply.send(marker.settle(wait).await);
                 }
-                Some(read @ (Job::Scan { .. } | Job::AuditTrail(..) | Job::Raiser(..))) => {
-                    drop(read_aside(&self.cluster, read))
+                Some(read @ (AgentJob::Scan { .. } | AgentJob::AuditTrail(..) | AgentJob::Raiser(..))) => {
+                    drop(spawn_if_read(&self.cluster, read))
                 }
                 // Without a ledger, no gate can let anything through.
                 None => return WriterExit::Over("the ledger was dropped".to_owned()),
@@ -154,10 +154,10 @@ impl Writer {
     }
 
     /// Commits the queued changes, in several transactions if they don't fit into one.
-    async fn changes(&mut self, mut queue: VecDeque<Pending>) -> Result<(), WriterExit> {
+    async fn commit_all(&mut self, mut queue: VecDeque<QueuedChange>) -> Result<(), WriterExit> {
         refuse_long_names(&mut queue);
         while !queue.is_empty() {
-            let batch = self.bounds.take(&mut queue);
+            let batch = self.limits.take(&mut queue);
             self.commit(batch, &mut queue).await?;
         }
         Ok(())
@@ -167,46 +167,46 @@ impl Writer {
     /// certain.
     async fn commit(
         &mut self,
-        mut batch: Vec<Pending>,
-        queue: &mut VecDeque<Pending>,
+        mut batch: Vec<QueuedChange>,
+        queue: &mut VecDeque<QueuedChange>,
     ) -> Result<(), WriterExit> {
-        let mut pause = Pause::new(BUSY_MIN, BUSY_MAX);
+        let mut pause = Backoff::new(BUSY_MIN, BUSY_MAX);
         for _ in 0..ROUNDS_MAX {
             let started = Instant::now();
-            let guards = self.floors.guards(&self.cluster.keys, self.tenure.revision);
+            let guards = self.floors.guards(&self.cluster.keys, self.term.revision);
             let transaction = self
                 .marks
                 .transaction(&self.cluster.keys, guards, &batch, self.next_audit);
-            let answer = match transaction.then.is_empty() {
-                true => self.cluster.demanding_stamp(transaction).await,
+            let response = match transaction.then.is_empty() {
+                true => self.cluster.transact_checking_stamp(transaction).await,
                 false => self.cluster.write(transaction).await,
             };
-            match answer {
-                Ok(answer) if answer.succeeded() => {
+            match response {
+                Ok(response) if response.succeeded() => {
                     (self.on_commit)(started.elapsed());
-                    return self.landed(batch, &answer);
+                    return self.apply_success(batch, &response);
                 }
-                Ok(answer) => {
-                    batch = self.refused(batch, &answer)?;
+                Ok(response) => {
+                    batch = self.handle_refusal(batch, &response)?;
                     if batch.is_empty() {
                         return Ok(());
                     }
                 }
-                Err(Failure::Busy) => tokio::time::sleep(pause.next()).await,
+                Err(EtcdError::Busy) => tokio::time::sleep(pause.next()).await,
                 Err(failure) if self.shrink(&failure, &mut batch, queue) => {}
                 Err(failure) => {
-                    give_up(batch, &failure);
+                    fail_batch(batch, &failure);
                     return Ok(());
                 }
             }
         }
-        give_up(batch, &Failure::Busy);
+        fail_batch(batch, &EtcdError::Busy);
         Ok(())
     }
 
     /// The transaction has taken effect.
-    fn landed(&mut self, batch: Vec<Pending>, answer: &TxnResponse) -> Result<(), WriterExit> {
-        let origin = answer.origin().map_err(over)?;
+    fn apply_success(&mut self, batch: Vec<QueuedChange>, response: &TxnResponse) -> Result<(), WriterExit> {
+        let origin = response.origin().map_err(over)?;
         for pending in batch {
             let change = &pending.change;
             // A mark that was not written still has the revision that was compared.
@@ -215,63 +215,65 @@ impl Writer {
                     token: change.mark().token,
                     revision: Revision(origin.revision),
                 };
-                self.marks.learn(change.name(), written);
+                self.marks.insert(change.name(), written);
             }
             self.next_audit += u64::from(change.audit().is_some());
-            pending.answer(Ok(()));
+            pending.complete(Ok(()));
         }
         Ok(())
     }
 
     /// The transaction was refused, because a key was not as this owner knew it. Judges each change by what
     /// the transaction has read, and gives those that have to be tried again.
-    fn refused(&mut self, batch: Vec<Pending>, answer: &TxnResponse) -> Result<Vec<Pending>, WriterExit> {
-        let mut reads = keys_read(answer);
+    fn handle_refusal(
+        &mut self,
+        batch: Vec<QueuedChange>,
+        response: &TxnResponse,
+    ) -> Result<Vec<QueuedChange>, WriterExit> {
+        let mut reads = keys_read(response);
         let mut read = || reads.next().flatten();
         let owner = read().map(|kv| Revision(kv.create_revision()));
-        self.floors
-            .learn_again(&self.cluster.keys, read())
-            .map_err(over)?;
+        self.floors.refresh(&self.cluster.keys, read()).map_err(over)?;
         let mut again = Vec::new();
         for pending in batch {
-            if pending.change.is_note() {
-                again.extend(self.note_refused(pending, owner, read())?);
+            if pending.change.is_audit_only() {
+                again.extend(self.handle_audit_refusal(pending, owner, read())?);
                 continue;
             }
             let name = pending.change.name().clone();
-            let held = read().as_ref().map(held).transpose();
+            let held = read().as_ref().map(stored_mark).transpose();
             let held = held.map_err(over)?;
             let format = pending.change.mark().format;
-            let is_covered = |known: StoredMark| self.floors.cover(&name, known.token, format);
+            let is_covered = |known: StoredMark| self.floors.covers(&name, known.token, format);
             if held.is_none() && self.marks.get(&name).is_some_and(is_covered) {
                 // A deletion without an answer has taken effect.
                 self.marks.forget(&name);
             }
             let recorded = if pending.change.is_reset() { read() } else { None };
             let attempt = self.marks.attempt(&pending.change);
-            match judge(self.tenure.revision, owner, attempt, held) {
-                Verdict::Done(revision) => {
+            match judge(self.term.revision, owner, attempt, held) {
+                AttemptOutcome::Done(revision) => {
                     let token = attempt.token;
-                    self.marks.learn(&name, StoredMark { token, revision });
-                    pending.answer(Ok(()));
+                    self.marks.insert(&name, StoredMark { token, revision });
+                    pending.complete(Ok(()));
                 }
-                Verdict::Again(revision) => {
+                AttemptOutcome::Again(revision) => {
                     match held {
-                        Some(held) => self.marks.learn(&name, held),
+                        Some(held) => self.marks.insert(&name, held),
                         None => self.marks.forget(&name),
                     }
                     if let Some(recorded) = recorded {
                         // Either this reset has taken effect, or another entry has its number.
                         self.next_audit += 1;
                         if recorded.mod_revision() == revision.0 && is_record_of(&pending, &recorded) {
-                            pending.answer(Ok(()));
+                            pending.complete(Ok(()));
                             continue;
                         }
                     }
                     again.push(pending);
                 }
-                Verdict::NotOwner => return Err(WriterExit::Over(NOT_THE_OWNER.to_owned())),
-                Verdict::Foreign => {
+                AttemptOutcome::NotOwner => return Err(WriterExit::Over(NOT_THE_OWNER.to_owned())),
+                AttemptOutcome::Foreign => {
                     return Err(WriterExit::Over(format!(
                         "somebody else has written the mark of {name:?}"
                     )));
@@ -283,56 +285,59 @@ impl Writer {
 
     /// A note was refused. It needs only that this instance is the owner, and that no other entry has its
     /// number in the audit trail.
-    fn note_refused(
+    fn handle_audit_refusal(
         &mut self,
-        note: Pending,
+        audit_copy: QueuedChange,
         owner: Option<Revision>,
         recorded: Option<KeyValue>,
-    ) -> Result<Option<Pending>, WriterExit> {
-        if owner != Some(self.tenure.revision) {
+    ) -> Result<Option<QueuedChange>, WriterExit> {
+        if owner != Some(self.term.revision) {
             return Err(WriterExit::Over(NOT_THE_OWNER.to_owned()));
         }
         let Some(recorded) = recorded else {
-            return Ok(Some(note));
+            return Ok(Some(audit_copy));
         };
         self.next_audit += 1;
-        if is_record_of(&note, &recorded) {
+        if is_record_of(&audit_copy, &recorded) {
             // The note has taken effect, and the answer was lost.
-            note.answer(Ok(()));
+            audit_copy.complete(Ok(()));
             return Ok(None);
         }
-        Ok(Some(note))
+        Ok(Some(audit_copy))
     }
 
     /// Writes the floors and deletes the marks, in as many transactions as that needs. Each has all floors.
-    async fn change_floors(&mut self, change: &FloorChange) -> Result<Result<(), StoreError>, WriterExit> {
+    async fn change_floors(&mut self, change: &FloorChange) -> Result<Result<(), LedgerError>, WriterExit> {
         let record = change
-            .record()
+            .audit_record()
             .map(|(name, mark, audit)| values::write_reset(&name, mark, audit));
         let (mut left, mut rounds) = (&change.marks[..], 0);
-        let mut pause = Pause::new(BUSY_MIN, BUSY_MAX);
+        let mut pause = Backoff::new(BUSY_MIN, BUSY_MAX);
         while rounds < ROUNDS_MAX {
             rounds += 1;
             let count = self
-                .bounds
+                .limits
                 .fit(left.iter().map(|(name, _)| &**name))
                 .min(left.len());
             let unchanged = left[..count].iter().filter_map(|(name, token)| {
                 let known = self.marks.get(name).filter(|known| known.token == *token)?;
                 Some((Arc::clone(name), known.revision))
             });
-            let (floors, marks) = (self.floors.floors.after(change), unchanged.collect::<Vec<_>>());
-            let step = Step {
+            let (floors, marks) = (
+                self.floors.floors.with_change(change),
+                unchanged.collect::<Vec<_>>(),
+            );
+            let update = FloorsUpdate {
                 floors: &floors,
                 marks: &marks,
                 record: record.as_deref().map(|record| (self.next_audit, record)),
             };
             let transaction = self
                 .floors
-                .transaction(&self.cluster.keys, self.tenure.revision, &step);
+                .transaction(&self.cluster.keys, self.term.revision, &update);
             match self.cluster.write(transaction).await {
-                Ok(answer) if answer.succeeded() => {
-                    self.floors.revision = Revision(answer.origin().map_err(over)?.revision);
+                Ok(response) if response.succeeded() => {
+                    self.floors.revision = Revision(response.origin().map_err(over)?.revision);
                     self.floors.floors = floors;
                     marks.iter().for_each(|(name, _)| self.marks.forget(name));
                     self.next_audit += u64::from(record.is_some());
@@ -341,48 +346,55 @@ impl Writer {
                         return Ok(Ok(()));
                     }
                 }
-                Ok(answer) if self.step_refused(&step, &answer)? => return Ok(Ok(())),
+                Ok(response) if self.handle_floors_refusal(&update, &response)? => return Ok(Ok(())),
                 Ok(_) => {}
-                Err(Failure::Busy) => tokio::time::sleep(pause.next()).await,
-                Err(Failure::TooManyOperations) if count > 1 => self.bounds.count = count / 2,
-                Err(Failure::RequestTooLarge) if count > 1 => self.bounds.bytes /= 2,
-                Err(failure) => return Ok(Err(failure.told())),
+                Err(EtcdError::Busy) => tokio::time::sleep(pause.next()).await,
+                Err(EtcdError::TooManyOperations) if count > 1 => self.limits.count = count / 2,
+                Err(EtcdError::RequestTooLarge) if count > 1 => self.limits.bytes /= 2,
+                Err(failure) => return Ok(Err(failure.to_ledger_error())),
             }
         }
-        Ok(Err(Failure::Busy.told()))
+        Ok(Err(EtcdError::Busy.to_ledger_error()))
     }
 
     /// Learns what a refused step has read. True if it is a reset that has taken effect without an answer.
-    fn step_refused(&mut self, step: &Step<'_>, answer: &TxnResponse) -> Result<bool, WriterExit> {
-        let mut reads = keys_read(answer);
+    fn handle_floors_refusal(
+        &mut self,
+        update: &FloorsUpdate<'_>,
+        response: &TxnResponse,
+    ) -> Result<bool, WriterExit> {
+        let mut reads = keys_read(response);
         let mut read = || reads.next().flatten();
-        if read().map(|kv| Revision(kv.create_revision())) != Some(self.tenure.revision) {
+        if read().map(|kv| Revision(kv.create_revision())) != Some(self.term.revision) {
             return Err(over(NOT_THE_OWNER));
         }
-        self.floors
-            .learn_again(&self.cluster.keys, read())
-            .map_err(over)?;
-        for (name, _) in step.marks {
-            match read().as_ref().map(held).transpose().map_err(over)? {
-                Some(held) => self.marks.learn(name, held),
+        self.floors.refresh(&self.cluster.keys, read()).map_err(over)?;
+        for (name, _) in update.marks {
+            match read().as_ref().map(stored_mark).transpose().map_err(over)? {
+                Some(held) => self.marks.insert(name, held),
                 None => self.marks.forget(name),
             }
         }
-        let recorded = step.record.zip(read());
+        let recorded = update.record.zip(read());
         self.next_audit += u64::from(recorded.is_some());
         Ok(recorded.is_some_and(|((_, record), entry)| record == entry.value()))
     }
 
     /// Halves the batch if it was too large for the server, and puts the rest back into the queue. False if
     /// that can't help.
-    fn shrink(&mut self, failure: &Failure, batch: &mut Vec<Pending>, queue: &mut VecDeque<Pending>) -> bool {
+    fn shrink(
+        &mut self,
+        failure: &EtcdError,
+        batch: &mut Vec<QueuedChange>,
+        queue: &mut VecDeque<QueuedChange>,
+    ) -> bool {
         if batch.len() < 2 {
             return false;
         }
         let keep = batch.len() / 2;
         match failure {
-            Failure::TooManyOperations => self.bounds.count = keep,
-            Failure::RequestTooLarge => self.bounds.bytes /= 2,
+            EtcdError::TooManyOperations => self.limits.count = keep,
+            EtcdError::RequestTooLarge => self.limits.bytes /= 2,
             _ => return false,
         }
         for pending in batch.drain(keep..).rev() {
@@ -394,26 +406,28 @@ impl Writer {
 
 /// Tells the callers that the changes are not known to be durable. The keeper submits a raise again, and then
 /// this owner reads the mark.
-fn give_up(batch: Vec<Pending>, failure: &Failure) {
+fn fail_batch(batch: Vec<QueuedChange>, failure: &EtcdError) {
     for pending in batch {
-        pending.answer(Err(failure.told()));
+        pending.complete(Err(failure.to_ledger_error()));
     }
 }
 
-fn refuse_long_names(queue: &mut VecDeque<Pending>) {
-    let fits = |pending: &Pending| pending.change.name().len() <= NAME_BYTES_MAX;
+fn refuse_long_names(queue: &mut VecDeque<QueuedChange>) {
+    let fits = |pending: &QueuedChange| pending.change.name().len() <= NAME_BYTES_MAX;
     let (taken, long): (Vec<_>, Vec<_>) = queue.drain(..).partition(fits);
     queue.extend(taken);
     for pending in long {
         let bytes = pending.change.name().len();
         let what = format!("the resource's name has {bytes} bytes, and etcd takes {NAME_BYTES_MAX} at most");
-        pending.answer(Err(StoreError::Failed(what)));
+        pending.complete(Err(LedgerError::Failed(what)));
     }
 }
 
 /// Whether an entry of the audit trail is exactly the one that this change adds.
-fn is_record_of(pending: &Pending, entry: &KeyValue) -> bool {
-    pending.record().is_some_and(|record| record == entry.value())
+fn is_record_of(pending: &QueuedChange, entry: &KeyValue) -> bool {
+    pending
+        .audit_value()
+        .is_some_and(|record| record == entry.value())
 }
 
 const NOT_THE_OWNER: &str = "another gate owns the marks, or they have no owner";

@@ -1,66 +1,66 @@
 //! The stage in which a command gets all that it needs before it is sent: a place among `max_connections`, a flight, and
 //! the connection's record.
 
-use super::Machine;
-use super::command::{Command, Need, Next, NotSent, Stage, Step};
-use super::context::{Context, Denial, Event};
-use super::input::Extent;
-use super::permit::Permit;
-use super::resource::{Resource, error_reply};
-use super::server::{Auth, Link, RecordStage};
-use crate::protocols::redis::error_reply::ErrorReply;
+use super::RedisMachine;
+use super::command::{CommandNeed, CommandStage, CommandState, NotSent, StageOutcome, StageResult};
+use super::context::{FenceDenial, MachineContext, MachineEvent};
+use super::flight::MachineFlight;
+use super::input::CommandExtent;
+use super::resource::{CommandResource, error_reply};
+use super::server::{RecordStage, ServerAuthState, ServerConnKind};
+use crate::protocols::redis::error_reply::RedisRefusal;
 
-impl<C: Context> Machine<'_, C> {
-    pub(super) fn admit(&mut self, command: &mut Command<C::Flight>) -> Step {
+impl<C: MachineContext> RedisMachine<'_, C> {
+    pub(super) fn admit(&mut self, command: &mut CommandState<C::Flight>) -> StageResult {
         let request = &command.request;
-        if command.needs_place && self.server.link == Link::Spare {
+        if command.needs_slot && self.server.conn_kind == ServerConnKind::Spare {
             if request.has_token() {
                 self.check_auth()?;
             }
-            return Ok(Next::Wait(Need::Place, Stage::Admit));
+            return Ok(StageOutcome::Wait(CommandNeed::Slot, CommandStage::Admit));
         }
         if request.resources.is_empty() {
-            return Ok(Next::Go(Stage::Send));
+            return Ok(StageOutcome::Go(CommandStage::Send));
         }
         let Some(flight) = self.context.admit(&request.resources, request.write) else {
             self.check_auth()?;
-            return Ok(Next::Wait(Need::Flight, Stage::Record));
+            return Ok(StageOutcome::Wait(CommandNeed::Flight, CommandStage::Record));
         };
         command.flight = flight;
-        Ok(Next::Go(Stage::Record))
+        Ok(StageOutcome::Go(CommandStage::Record))
     }
 
     /// The record comes after the flight, so that a client that is refused costs no record. No raise waits for the flight meanwhile.
-    pub(super) fn await_record(&mut self, command: &Command<C::Flight>) -> Next {
-        self.context.report(Event::Admitted {
+    pub(super) fn await_record(&mut self, command: &CommandState<C::Flight>) -> StageOutcome {
+        self.context.report(MachineEvent::Admitted {
             resources: &command.request.resources,
             number: Some(self.input.number),
             has_raised: command.has_raised,
         });
         match command.flight.is_fenced_write() && self.server.record != RecordStage::Done {
-            true => Next::Wait(Need::Record, Stage::Send),
-            false => Next::Go(Stage::Send),
+            true => StageOutcome::Wait(CommandNeed::Record, CommandStage::Send),
+            false => StageOutcome::Go(CommandStage::Send),
         }
     }
 
     /// A client without the server's password must not be able to raise a mark, and so to lock others out.
     pub fn check_auth(&self) -> Result<(), NotSent> {
         match self.server.auth {
-            Auth::Accepted => Ok(()),
-            Auth::Required => Err(NotSent::Error("NOAUTH Authentication required.".into())),
-            Auth::Unknown => Err(NotSent::AwaitsReplies),
+            ServerAuthState::Accepted => Ok(()),
+            ServerAuthState::Required => Err(NotSent::Error("NOAUTH Authentication required.".into())),
+            ServerAuthState::Unknown => Err(NotSent::AwaitsReplies),
         }
     }
 
     /// Refuses these tokens if the marks would at this moment. This raises nothing.
-    pub fn look(&self, resources: &[Resource]) -> Result<(), NotSent> {
-        match self.context.look(resources) {
-            Some(refused) => Err(self.denied(Denial::Refused(refused), resources).into()),
+    pub fn check_tokens(&self, resources: &[CommandResource]) -> Result<(), NotSent> {
+        match self.context.check_tokens(resources) {
+            Some(refused) => Err(self.denied(FenceDenial::Refused(refused), resources).into()),
             None => Ok(()),
         }
     }
 
-    pub(super) fn denied(&self, denial: Denial, resources: &[Resource]) -> ErrorReply {
+    pub(super) fn denied(&self, denial: FenceDenial, resources: &[CommandResource]) -> RedisRefusal {
         error_reply(self.context.describe(denial, resources), resources)
     }
 
@@ -82,10 +82,10 @@ impl<C: Context> Machine<'_, C> {
     }
 
     /// Whether a fenced write has to wait for earlier replies.
-    pub(super) fn is_too_far_ahead(&self, extent: Extent) -> bool {
+    pub(super) fn is_too_far_ahead(&self, extent: CommandExtent) -> bool {
         let len = match extent {
-            Extent::Whole { len } => len as u64,
-            Extent::Part { .. } => AHEAD_BYTES_MAX,
+            CommandExtent::Whole { len } => len as u64,
+            CommandExtent::Part { .. } => AHEAD_BYTES_MAX,
         };
         self.outbox.end() + len > self.write_limit() && self.pending.awaits_server()
     }

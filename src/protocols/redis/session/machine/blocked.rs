@@ -3,20 +3,20 @@
 use std::time::{Duration, Instant};
 
 use crate::protocols::redis::command::lower;
-use crate::wire::resp::{Frame, write_command};
+use crate::wire::resp::{ReplySummary, write_command};
 
 /// A command that may wait for other clients.
 #[derive(Debug)]
-pub(crate) struct Blocked {
-    pub stage: BlockedStage,
+pub(crate) struct BlockingCommand {
+    pub stage: UnblockStage,
     /// A copy, if it is one of the server's own blocking writes.
-    pub pop: Option<Pop>,
+    pub pop: Option<BlockingPop>,
     /// It may belong to a module that goes on with it after `CLIENT UNBLOCK`.
     pub is_of_module: bool,
 }
 
 #[derive(Debug)]
-pub(crate) enum BlockedStage {
+pub(crate) enum UnblockStage {
     Waiting,
     /// The gate tries to end it.
     Unblocking {
@@ -25,13 +25,13 @@ pub(crate) enum BlockedStage {
     /// It has got the `error` of `CLIENT UNBLOCK`, and may run all the same. Without `since`, another client has unblocked it.
     Probing {
         since: Option<Instant>,
-        error: Frame,
+        error: ReplySummary,
     },
 }
 
 /// A copy of one of the server's own blocking writes, with which it can begin again.
 #[derive(Debug)]
-pub(crate) struct Pop {
+pub(crate) struct BlockingPop {
     words: Vec<Vec<u8>>,
     /// The gate compares a token for each of its keys.
     has_token: bool,
@@ -42,10 +42,10 @@ pub(crate) struct Pop {
     deadline: Option<Instant>,
 }
 
-impl Blocked {
-    pub fn new(name: &str, pop: Option<Pop>) -> Blocked {
-        Blocked {
-            stage: BlockedStage::Waiting,
+impl BlockingCommand {
+    pub fn new(name: &str, pop: Option<BlockingPop>) -> BlockingCommand {
+        BlockingCommand {
+            stage: UnblockStage::Waiting,
             pop,
             is_of_module: !is_built_in(name),
         }
@@ -54,21 +54,21 @@ impl Blocked {
     /// Since when the gate tries to end the command, if it does.
     pub fn unblocking_since(&self) -> Option<Instant> {
         match self.stage {
-            BlockedStage::Waiting => None,
-            BlockedStage::Unblocking { since } => Some(since),
-            BlockedStage::Probing { since, .. } => since,
+            UnblockStage::Waiting => None,
+            UnblockStage::Unblocking { since } => Some(since),
+            UnblockStage::Probing { since, .. } => since,
         }
     }
 
-    pub fn unblocked_error(&self) -> Option<&Frame> {
+    pub fn unblocked_error(&self) -> Option<&ReplySummary> {
         match &self.stage {
-            BlockedStage::Probing { error, .. } => Some(error),
-            BlockedStage::Waiting | BlockedStage::Unblocking { .. } => None,
+            UnblockStage::Probing { error, .. } => Some(error),
+            UnblockStage::Waiting | UnblockStage::Unblocking { .. } => None,
         }
     }
 
     /// The copy of a pop that goes on waiting while a new holder comes.
-    pub fn pop_without_token(&self) -> Option<&Pop> {
+    pub fn pop_without_token(&self) -> Option<&BlockingPop> {
         self.pop.as_ref().filter(|pop| !pop.has_token)
     }
 
@@ -78,9 +78,9 @@ impl Blocked {
     }
 }
 
-impl Pop {
+impl BlockingPop {
     /// `None` for other commands, for a malformed timeout, and for a command that is too large to keep.
-    pub fn of(name: &str, words: &[&[u8]], has_token: bool, now: Instant) -> Option<Pop> {
+    pub fn of(name: &str, words: &[&[u8]], has_token: bool, now: Instant) -> Option<BlockingPop> {
         let (timeout_at, is_in_ms) = match name {
             "blpop" | "brpop" | "brpoplpush" | "blmove" | "bzpopmin" | "bzpopmax" => (words.len() - 1, false),
             "blmpop" | "bzmpop" => (1, false),
@@ -90,7 +90,7 @@ impl Pop {
         let number: f64 = str::from_utf8(words.get(timeout_at)?).ok()?.parse().ok()?;
         let timeout = Duration::try_from_secs_f64(if is_in_ms { number / 1000.0 } else { number }).ok()?;
         let size: usize = words.iter().map(|word| word.len() + size_of::<Vec<u8>>()).sum();
-        (size <= BYTES_MAX).then(|| Pop {
+        (size <= BYTES_MAX).then(|| BlockingPop {
             words: words.iter().map(|word| word.to_vec()).collect(),
             has_token,
             timeout_at,

@@ -11,28 +11,28 @@
 
 use std::time::{Duration, Instant};
 
-use super::blocked::{Blocked, BlockedStage};
-use super::command::{Command, Need, Next, Stage};
-use super::context::{Context, Notice};
-use super::input::Presence;
+use super::blocked::{BlockingCommand, UnblockStage};
+use super::command::{CommandNeed, CommandStage, CommandState, StageOutcome};
+use super::context::{MachineContext, SessionNotice};
+use super::flight::MachineFlight;
+use super::input::ClientPresence;
 use super::pending::{PendingReply, ReplyKind};
-use super::permit::Permit;
 use super::reader::UNBLOCKED;
-use super::server::{ClientId, Link};
-use super::{End, Machine, RULES_CHANGED, Stop};
+use super::server::{ClientIdState, ServerConnKind};
+use super::{RULES_CHANGED, RedisMachine, RedisSessionEnd, ShutdownStage};
 use crate::base::Reason;
-use crate::protocols::redis::error_reply::ErrorReply;
-use crate::wire::resp::Frame;
-use crate::wire::resp::addresses::Piece;
+use crate::protocols::redis::error_reply::RedisRefusal;
+use crate::wire::resp::ReplySummary;
+use crate::wire::resp::addresses::ReplyPiece;
 
-impl<C: Context> Machine<'_, C> {
+impl<C: MachineContext> RedisMachine<'_, C> {
     // ---- when the client has to give way
 
-    /// A fence has shut for one of [`Machine::flights_to_watch`].
+    /// A fence has shut for one of [`RedisMachine::flights_to_watch`].
     pub fn on_fence_shut(&mut self, now: Instant) {
         self.now = now;
         if !self.cut_if_stale() {
-            self.give_way(Notice::DelaysHolder);
+            self.stop_delaying(SessionNotice::DelaysHolder);
         }
     }
 
@@ -43,7 +43,7 @@ impl<C: Context> Machine<'_, C> {
     }
 
     /// No byte can be moved now. Returns whether the session has given way to a reload or a stop, so that there is work again.
-    pub fn on_stall(&mut self, takes_replies: bool, now: Instant) -> Result<bool, End> {
+    pub fn on_stall(&mut self, takes_replies: bool, now: Instant) -> Result<bool, RedisSessionEnd> {
         self.now = now;
         let is_blocked = self.pending.is_blocked();
         // A reload must not leave a command waiting that could take an element from a newer holder.
@@ -51,17 +51,17 @@ impl<C: Context> Machine<'_, C> {
             self.overrules(reply.exposure) || self.has_movable_pop() && self.is_renamed()
         };
         if (is_blocked || !takes_replies) && self.exposed_command().is_some_and(is_overruled) {
-            self.give_way(Notice::DelaysReload);
+            self.stop_delaying(SessionNotice::DelaysReload);
             return Ok(true);
         }
-        if !is_blocked || self.stop == Stop::No {
+        if !is_blocked || self.stop == ShutdownStage::No {
             return Ok(false);
         }
         // Without the reply, a fenced write would be in doubt, and any pop could lose the element that it has just got.
-        let has_id = matches!(self.server.client_id, ClientId::Known(_));
+        let has_id = matches!(self.server.client_id, ClientIdState::Known(_));
         let is_fenced = self.pending.first().is_some_and(PendingReply::is_fenced_write);
         if !(is_fenced || has_id && self.config.disconnects_in_outages) {
-            return Err(End::Order);
+            return Err(RedisSessionEnd::Graceful);
         }
         self.pending.unblock(now);
         Ok(true)
@@ -79,26 +79,26 @@ impl<C: Context> Machine<'_, C> {
     /// Whether a holder's pop blocks, and the gate can have it judged anew without an error for the client.
     fn has_movable_pop(&self) -> bool {
         let blocked = self.pending.first().and_then(|first| first.kind.blocked());
-        matches!(self.server.client_id, ClientId::Known(_))
+        matches!(self.server.client_id, ClientIdState::Known(_))
             && self.pending.is_blocked()
-            && blocked.is_some_and(Blocked::has_pop_with_token)
+            && blocked.is_some_and(BlockingCommand::has_pop_with_token)
     }
 
     /// Unblocks the client's command. If there is none, the client doesn't read its replies, and is disconnected.
-    fn give_way(&mut self, notice: Notice) {
+    fn stop_delaying(&mut self, notice: SessionNotice) {
         if self.pending.is_blocked() {
             self.pending.unblock(self.now);
-        } else if std::mem::replace(&mut self.input.presence, Presence::Gone) != Presence::Gone {
+        } else if std::mem::replace(&mut self.input.presence, ClientPresence::Gone) != ClientPresence::Gone {
             self.log(notice);
         }
     }
 
     /// The session of a client that has left goes on only for the replies to writes that were sent (S8).
     #[cold]
-    pub fn on_client_gone(&mut self, now: Instant) -> Result<(), End> {
-        self.input.presence = Presence::Gone;
+    pub fn on_client_gone(&mut self, now: Instant) -> Result<(), RedisSessionEnd> {
+        self.input.presence = ClientPresence::Gone;
         if !self.pending.has_committed_write() {
-            return Err(End::Gone);
+            return Err(RedisSessionEnd::ClientGone);
         }
         self.pending.unblock(now);
         Ok(())
@@ -108,19 +108,19 @@ impl<C: Context> Machine<'_, C> {
 
     /// The first command has got [`UNBLOCKED`].
     #[cold]
-    pub(super) fn on_unblocked(&mut self, frame: &Frame) -> Result<(), End> {
+    pub(super) fn on_unblocked(&mut self, frame: &ReplySummary) -> Result<(), RedisSessionEnd> {
         let Some(blocked) = self.pending.first_blocked_mut() else {
             // Later commands may be on their way, and nothing would tell their replies from a second one to this command.
-            return Err(End::Unblocked);
+            return Err(RedisSessionEnd::Unblocked);
         };
         if blocked.unblocked_error().is_none() {
-            blocked.stage = BlockedStage::Probing {
+            blocked.stage = UnblockStage::Probing {
                 since: blocked.unblocking_since(),
                 error: frame.clone(),
             };
             // A session that ends needs it too, and `send_own` would drop it then.
-            let place = self.outbox.queue(|out| out.extend_from_slice(PROBE));
-            self.pending.push(ReplyKind::UnblockProbe, place);
+            let range = self.outbox.queue(|out| out.extend_from_slice(PROBE));
+            self.pending.push(ReplyKind::UnblockProbe, range);
         }
         Ok(())
     }
@@ -129,20 +129,20 @@ impl<C: Context> Machine<'_, C> {
     #[cold]
     pub(super) fn complete_unblocked(
         &mut self,
-        unblocked: &Frame,
-        frame: &Frame,
-        give: &mut impl FnMut(Piece<'_>),
+        unblocked: &ReplySummary,
+        frame: &ReplySummary,
+        give: &mut impl FnMut(ReplyPiece<'_>),
     ) {
         let is_by_another_client = self.pending.is_blocked();
         let Some(reply) = self.pending.pop() else {
             return;
         };
         if frame.is_error() && is_by_another_client && !reply.muted {
-            give(Piece::Plain(UNBLOCKED));
+            give(ReplyPiece::Plain(UNBLOCKED));
         }
         self.settle(reply, if frame.is_error() { unblocked } else { frame });
         if frame.starts_with(REPLY_TO_PROBE) {
-            self.give_own_answers(give);
+            self.give_own_replies(give);
             self.pending.pop();
         }
     }
@@ -151,14 +151,14 @@ impl<C: Context> Machine<'_, C> {
     pub(super) fn after_unblocking(
         &mut self,
         reply: &PendingReply<C::Flight>,
-        blocked: Blocked,
-        frame: &Frame,
+        blocked: BlockingCommand,
+        frame: &ReplySummary,
     ) {
-        if self.input.presence == Presence::Gone {
+        if self.input.presence == ClientPresence::Gone {
             return;
         }
         let cut = (!reply.flight.is_current()).then(|| reply.flight.cut());
-        let is_stopping = self.stop != Stop::No;
+        let is_stopping = self.stop != ShutdownStage::No;
         let goes_on = match cut {
             Some(cut) => blocked.pop_without_token().is_some() && reply.may_pass_after(cut),
             None if blocked.has_pop_with_token() => !is_stopping && self.is_renamed(),
@@ -176,38 +176,43 @@ impl<C: Context> Machine<'_, C> {
             _ if reply.muted => return,
             // A refusal would say that the command had no effect.
             _ if blocked.is_of_module && writes && frame.is_broken_off() => {
-                ErrorReply::new(Reason::UpstreamFailed, MAY_STILL_RUN)
+                RedisRefusal::new(Reason::UpstreamFailed, MAY_STILL_RUN)
             }
-            None if is_stopping => ErrorReply::new(Reason::Draining, "the gate is being stopped"),
-            None => ErrorReply::new(Reason::Draining, RULES_CHANGED),
+            None if is_stopping => RedisRefusal::new(Reason::Draining, "the gate is being stopped"),
+            None => RedisRefusal::new(Reason::Draining, RULES_CHANGED),
             Some(cut) => self.cut_error(reply, cut),
         };
-        if let Some(answer) = self.error_for(&error) {
-            self.pending.push_own_first(answer);
+        if let Some(own_reply) = self.error_for(&error) {
+            self.pending.push_own_first(own_reply);
         }
     }
 
     // ---- pops that go on waiting
 
     /// A pause, if this is a pop without a token that is refused only for the moment. Some refusals come without a wait.
-    pub(super) fn retry_pop(&self, command: &Command<C::Flight>, error: &ErrorReply) -> Option<Next> {
+    pub(super) fn retry_pop(
+        &self,
+        command: &CommandState<C::Flight>,
+        error: &RedisRefusal,
+    ) -> Option<StageOutcome> {
         let pop = command.reply.blocked()?.pop_without_token()?;
         let is_temporary = matches!(
             error.refusal.reason,
             Reason::Draining | Reason::StoreUnavailable | Reason::Overloaded
         );
-        let may_go_on =
-            !self.is_ending && self.server.link == Link::Open && self.input.presence != Presence::Gone;
-        let pause = Need::Pause {
+        let may_go_on = !self.is_ending
+            && self.server.conn_kind == ServerConnKind::Open
+            && self.input.presence != ClientPresence::Gone;
+        let pause = CommandNeed::Pause {
             about: RETRY_MIN * (1 << command.retries.min(RETRY_DOUBLINGS_MAX)),
             at_most: pop.time_left(self.now).unwrap_or(Duration::MAX),
         };
-        (is_temporary && may_go_on).then_some(Next::Wait(pause, Stage::Retry))
+        (is_temporary && may_go_on).then_some(StageOutcome::Wait(pause, CommandStage::Retry))
     }
 
     /// Makes the pop the client's next command, or answers it as the server does after a timeout.
-    pub(super) fn resume_pop(&mut self, blocked: Blocked, retries: u32) {
-        self.is_ending |= self.input.has_ended() || self.stop != Stop::No;
+    pub(super) fn resume_pop(&mut self, blocked: BlockingCommand, retries: u32) {
+        self.is_ending |= self.input.has_ended() || self.stop != ShutdownStage::No;
         match blocked.pop.and_then(|pop| pop.rest(self.now)) {
             _ if self.is_ending => {}
             Some(command) => self.input.put_back(&command, retries.saturating_add(1)),

@@ -5,38 +5,38 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::End;
-use super::input::{Disposition, Extent, Received};
-use super::pending::{Exposure, ReplyKind};
-use super::permit::Permit;
-use super::resource::{Resource, Resources};
-use crate::decide::rules::verdict::Claims;
-use crate::protocols::redis::classify::Kind;
-use crate::protocols::redis::error_reply::ErrorReply;
-use crate::protocols::redis::keys::Keys;
+use super::RedisSessionEnd;
+use super::flight::MachineFlight;
+use super::input::{CommandDisposition, CommandExtent, ReceivedCommand};
+use super::pending::{ReloadExposure, ReplyKind};
+use super::resource::{CommandResource, CommandResources};
+use crate::decide::rules::verdict::RequestClaims;
+use crate::protocols::redis::classify::CommandEffect;
+use crate::protocols::redis::error_reply::RedisRefusal;
+use crate::protocols::redis::keys::CommandKeys;
 
 /// All that is known of a command so far.
-pub(super) struct Command<F> {
-    pub stage: Stage,
-    pub extent: Extent,
+pub(super) struct CommandState<F> {
+    pub stage: CommandStage,
+    pub extent: CommandExtent,
     /// How often it was put back, if it is a blocking pop.
     pub retries: u32,
-    pub role: Role,
-    pub keys: Keys,
+    pub role: CommandRole,
+    pub keys: CommandKeys,
     pub reply: ReplyKind,
     /// It may not run on a spare connection.
-    pub needs_place: bool,
-    pub request: Request,
+    pub needs_slot: bool,
+    pub request: AdmissionRequest,
     pub flight: F,
     pub has_raised: bool,
-    pub exposure: Exposure,
+    pub exposure: ReloadExposure,
     /// It writes without a fence, and `fencegate traffic` wants its time.
     pub is_timed: bool,
 }
 
 /// The next step of a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Stage {
+pub(super) enum CommandStage {
     Screen,
     Keys,
     Judge,
@@ -49,7 +49,7 @@ pub(super) enum Stage {
 }
 
 /// What kind of command it is.
-pub(super) enum Role {
+pub(super) enum CommandRole {
     Unknown,
     /// It concerns only the connection. If the shell can't meet its need, the connection ends.
     Connection,
@@ -60,40 +60,40 @@ pub(super) enum Role {
     /// The rules have judged it. `name` is in UTF-8, as the server's table has it.
     Data {
         name: SmallVec<[u8; 32]>,
-        kind: Kind,
+        kind: CommandEffect,
     },
 }
 
 /// The tokens of a command or a transaction that have to be compared.
 #[derive(Default)]
-pub(crate) struct Request {
-    pub resources: Resources,
+pub(crate) struct AdmissionRequest {
+    pub resources: CommandResources,
     pub write: bool,
     /// How long it may wait.
     pub timeout: Duration,
 }
 
 /// The result of a stage.
-pub(super) type Step = Result<Next, NotSent>;
+pub(super) type StageResult = Result<StageOutcome, NotSent>;
 
-pub(super) enum Next {
-    Go(Stage),
+pub(super) enum StageOutcome {
+    Go(CommandStage),
     /// The command goes on with this stage when the shell has met its need.
-    Wait(Need, Stage),
-    Done(Disposition),
+    Wait(CommandNeed, CommandStage),
+    Done(CommandDisposition),
 }
 
 /// Something that a command has to wait for. Only the shell can get it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Need {
+pub(crate) enum CommandNeed {
     /// The connection to the server. Before some commands, the shell also asks the server who that connection is.
-    Server(Purpose),
+    Server(ServerPurpose),
     /// The connection, and the server's command table.
     Table,
     /// The keys of a command that the table can't tell.
     Keys,
     /// A place among `max_connections`, in exchange for a spare connection.
-    Place,
+    Slot,
     /// A flight for tokens that are not open: they raise their marks, and wait for older writes.
     Flight,
     /// The durable record of this connection, so that it can be ended at the server later.
@@ -106,7 +106,7 @@ pub(crate) enum Need {
 
 /// For which kind of command the server is needed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Purpose {
+pub(crate) enum ServerPurpose {
     /// It gives a password or a name, so a token may follow.
     Login,
     /// The server would queue the gate's questions behind it.
@@ -116,12 +116,12 @@ pub(crate) enum Purpose {
     Other,
 }
 
-/// What the shell has got for a [`Need`].
-pub(crate) enum Answer<F> {
+/// What the shell has got for a [`CommandNeed`].
+pub(crate) enum NeedResult<F> {
     /// The shell has changed only the state of the connection.
     Ready,
-    Keys(Keys),
-    Place {
+    Keys(CommandKeys),
+    Slot {
         has_raised: bool,
     },
     Flight {
@@ -134,7 +134,7 @@ pub(crate) enum Answer<F> {
 /// Why a command is not sent, or not yet.
 pub(crate) enum NotSent {
     /// The gate refuses it.
-    Refused(Box<ErrorReply>),
+    Refused(Box<RedisRefusal>),
     /// The client gets an error, as the server would write it.
     Error(Cow<'static, str>),
     /// Its keys have not come yet.
@@ -142,59 +142,59 @@ pub(crate) enum NotSent {
     /// Only a reply tells whether the client is authenticated, or the command would be too far ahead of the replies.
     AwaitsReplies,
     /// The whole session ends.
-    End(End),
+    End(RedisSessionEnd),
 }
 
 /// A command that waits for the shell.
-pub(crate) struct Waiting<F> {
-    pub need: Need,
-    pub received: Received,
-    pub(super) command: Command<F>,
+pub(crate) struct WaitingCommand<F> {
+    pub need: CommandNeed,
+    pub received: ReceivedCommand,
+    pub(super) command: CommandState<F>,
 }
 
-impl<F: Permit> Command<F> {
+impl<F: MachineFlight> CommandState<F> {
     #[inline]
-    pub fn new(extent: Extent, retries: u32) -> Self {
-        Command {
-            stage: Stage::Screen,
+    pub fn new(extent: CommandExtent, retries: u32) -> Self {
+        CommandState {
+            stage: CommandStage::Screen,
             extent,
             retries,
-            role: Role::Unknown,
-            keys: Keys::Unknown,
+            role: CommandRole::Unknown,
+            keys: CommandKeys::Unknown,
             reply: ReplyKind::Plain,
-            needs_place: false,
-            request: Request::default(),
+            needs_slot: false,
+            request: AdmissionRequest::default(),
             flight: F::unfenced(),
             has_raised: false,
-            exposure: Exposure::default(),
+            exposure: ReloadExposure::default(),
             is_timed: false,
         }
     }
 
-    pub fn learn(&mut self, answer: Answer<F>) {
-        match answer {
-            Answer::Ready => {}
-            Answer::Keys(keys) => self.keys = keys,
-            Answer::Place { has_raised } => self.has_raised = has_raised,
-            Answer::Flight { flight, has_raised } => {
+    pub fn apply(&mut self, result: NeedResult<F>) {
+        match result {
+            NeedResult::Ready => {}
+            NeedResult::Keys(keys) => self.keys = keys,
+            NeedResult::Slot { has_raised } => self.has_raised = has_raised,
+            NeedResult::Flight { flight, has_raised } => {
                 self.flight = flight;
                 self.has_raised |= has_raised;
             }
-            Answer::Report(answer) => self.reply = ReplyKind::Own(answer),
+            NeedResult::Report(result) => self.reply = ReplyKind::Own(result),
         }
     }
 
     /// Its name and kind, once the rules have judged it.
-    pub fn judged(&self) -> Option<(&str, Kind)> {
-        let Role::Data { name, kind } = &self.role else {
+    pub fn judged(&self) -> Option<(&str, CommandEffect)> {
+        let CommandRole::Data { name, kind } = &self.role else {
             return None;
         };
         Some((str::from_utf8(name).expect("it was copied from a str"), *kind))
     }
 }
 
-impl<F> Waiting<F> {
-    pub fn request(&self) -> &Request {
+impl<F> WaitingCommand<F> {
+    pub fn request(&self) -> &AdmissionRequest {
         &self.command.request
     }
 
@@ -204,28 +204,28 @@ impl<F> Waiting<F> {
     }
 }
 
-impl Request {
-    pub(super) fn of(claims: &Claims, write: bool) -> Request {
-        Request {
-            resources: Resource::all_of(claims),
+impl AdmissionRequest {
+    pub(super) fn of(claims: &RequestClaims, write: bool) -> AdmissionRequest {
+        AdmissionRequest {
+            resources: CommandResource::all_of(claims),
             write,
             timeout: claims.drain_timeout(),
         }
     }
 
     pub fn has_token(&self) -> bool {
-        self.resources.iter().any(Resource::has_token)
+        self.resources.iter().any(CommandResource::has_token)
     }
 }
 
-impl From<End> for NotSent {
-    fn from(end: End) -> NotSent {
+impl From<RedisSessionEnd> for NotSent {
+    fn from(end: RedisSessionEnd) -> NotSent {
         NotSent::End(end)
     }
 }
 
-impl From<ErrorReply> for NotSent {
-    fn from(error: ErrorReply) -> NotSent {
+impl From<RedisRefusal> for NotSent {
+    fn from(error: RedisRefusal) -> NotSent {
         NotSent::Refused(Box::new(error))
     }
 }

@@ -1,32 +1,34 @@
 //! The stage for commands that change the connection, so that the gate itself has to understand them: names and logins,
 //! transactions, subscriptions, `QUIT`, `CLIENT REPLY`.
 
-use super::Machine;
-use super::command::{Command, Need, Next, NotSent, Purpose, Role, Stage, Step};
-use super::context::Context;
-use super::input::Disposition;
-use super::pending::{NamedBy, Naming, ReplyKind};
+use super::RedisMachine;
+use super::command::{
+    CommandNeed, CommandRole, CommandStage, CommandState, NotSent, ServerPurpose, StageOutcome, StageResult,
+};
+use super::context::MachineContext;
+use super::input::CommandDisposition;
+use super::pending::{IdentityChange, IdentityCommand, ReplyKind};
 use super::profile::ReplyMode;
 use crate::base::Reason;
-use crate::decide::rules::Policy;
+use crate::decide::rules::UnmatchedPolicy;
 use crate::protocols::redis::command::{ConnectionCommand, lower};
 use crate::protocols::redis::credentials::hello_without_auth;
-use crate::protocols::redis::error_reply::ErrorReply;
-use crate::wire::report::Fencing;
+use crate::protocols::redis::error_reply::RedisRefusal;
+use crate::wire::report::FencingStatus;
 use crate::wire::resp::write_command;
 
-impl<C: Context> Machine<'_, C> {
+impl<C: MachineContext> RedisMachine<'_, C> {
     /// Answers the command, or finds out what its reply will mean.
     pub(super) fn interpret(
         &mut self,
-        command: &mut Command<C::Flight>,
+        command: &mut CommandState<C::Flight>,
         known: ConnectionCommand<'_>,
         words: &[&[u8]],
-    ) -> Step {
+    ) -> StageResult {
         let in_transaction = self.profile.transaction.is_some();
         self.check_misplaced_token(known, words)?;
         if in_transaction && !known.fits_a_transaction() {
-            let error = ErrorReply::new(Reason::NotAllowed, NOT_IN_TRANSACTION);
+            let error = RedisRefusal::new(Reason::NotAllowed, NOT_IN_TRANSACTION);
             return Err(error.for_command(&String::from_utf8_lossy(words[0])).into());
         }
         command.reply = match known {
@@ -35,11 +37,17 @@ impl<C: Context> Machine<'_, C> {
             }
             ConnectionCommand::Fence => return self.take_fence(&words[1..]),
             ConnectionCommand::ClientReply(how) => return self.set_replies(how),
-            ConnectionCommand::ReplicaAck => return Ok(Next::Done(Disposition::Answered)),
+            ConnectionCommand::ReplicaAck => return Ok(StageOutcome::Done(CommandDisposition::Answered)),
             ConnectionCommand::Exec => return self.judge_exec(command),
-            ConnectionCommand::SetName(name) => self.read_names(NamedBy::SetName, None, Some(name), words)?,
-            ConnectionCommand::Auth(user) => self.read_names(NamedBy::Auth, Some(user), None, words)?,
-            ConnectionCommand::Hello { user, name } => self.read_names(NamedBy::Hello, user, name, words)?,
+            ConnectionCommand::SetName(name) => {
+                self.read_names(IdentityCommand::SetName, None, Some(name), words)?
+            }
+            ConnectionCommand::Auth(user) => {
+                self.read_names(IdentityCommand::Auth, Some(user), None, words)?
+            }
+            ConnectionCommand::Hello { user, name } => {
+                self.read_names(IdentityCommand::Hello, user, name, words)?
+            }
             ConnectionCommand::Multi => {
                 // The server refuses a second `MULTI` and goes on. It may come from the next user of a pool.
                 if self.profile.identity.is_of_transaction() {
@@ -48,9 +56,9 @@ impl<C: Context> Machine<'_, C> {
                 ReplyKind::Multi
             }
             ConnectionCommand::Sync => {
-                if self.config.rules.unmatched.reads == Policy::Deny {
+                if self.config.rules.unmatched.reads == UnmatchedPolicy::Deny {
                     let detail = "a replica reads every key, and unmatched.reads is deny";
-                    self.object(ErrorReply::new(Reason::UnmatchedWrite, detail))?;
+                    self.refuse_unless_observing(RedisRefusal::new(Reason::UnmatchedWrite, detail))?;
                 }
                 ReplyKind::Sync
             }
@@ -76,25 +84,25 @@ impl<C: Context> Machine<'_, C> {
             }
             ConnectionCommand::Harmless => ReplyKind::Plain,
         };
-        command.role = Role::Connection;
-        command.needs_place =
+        command.role = CommandRole::Connection;
+        command.needs_slot =
             command.reply.is_subscription() || matches!(command.reply, ReplyKind::Sync | ReplyKind::Monitor);
         let purpose = match command.reply {
-            ReplyKind::Naming(_) => Purpose::Login,
-            ReplyKind::Multi => Purpose::Multi,
-            _ if is_client(words, b"caching") => Purpose::Prefix,
-            _ => Purpose::Other,
+            ReplyKind::Naming(_) => ServerPurpose::Login,
+            ReplyKind::Multi => ServerPurpose::Multi,
+            _ if is_client(words, b"caching") => ServerPurpose::Prefix,
+            _ => ServerPurpose::Other,
         };
-        Ok(self.with_server(purpose, Stage::Admit))
+        Ok(self.with_server(purpose, CommandStage::Admit))
     }
 
     /// Takes `AUTH` or `HELLO` if the gate has credentials. The password is dropped. A token in the user's name counts.
-    pub(super) fn take_login(&mut self, naming: Box<Naming>, words: &[&[u8]]) -> Step {
-        if naming.by == NamedBy::Hello {
+    pub(super) fn take_login(&mut self, naming: Box<IdentityChange>, words: &[&[u8]]) -> StageResult {
+        if naming.by == IdentityCommand::Hello {
             let words = hello_without_auth(words).ok_or(SYNTAX_ERROR)?;
             let kind = ReplyKind::Naming(naming);
             self.queue_for_client(kind, |out| write_command(out, words.into_iter()));
-            return Ok(Next::Done(Disposition::Sent));
+            return Ok(StageOutcome::Done(CommandDisposition::Sent));
         }
         if !matches!(words.len(), 2 | 3) {
             return Err(SYNTAX_ERROR);
@@ -105,7 +113,7 @@ impl<C: Context> Machine<'_, C> {
 
     /// `CLIENT REPLY`. The server doesn't get this command and always replies. The gate drops the replies
     /// that the client doesn't want.
-    fn set_replies(&mut self, how: &[u8]) -> Step {
+    fn set_replies(&mut self, how: &[u8]) -> StageResult {
         match &lower(how)[..] {
             b"on" => {
                 self.profile.replies = ReplyMode::On;
@@ -115,15 +123,15 @@ impl<C: Context> Machine<'_, C> {
             b"skip" => self.profile.skip_next_reply(),
             _ => return Err(SYNTAX_ERROR),
         }
-        Ok(Next::Done(Disposition::Answered))
+        Ok(StageOutcome::Done(CommandDisposition::Answered))
     }
 
     /// `FENCE REPORT`, by which `hold` and `verify` learn about their protection: see `wire/report.rs`.
-    fn take_report(&mut self, arguments: &[&[u8]]) -> Next {
+    fn take_report(&mut self, arguments: &[&[u8]]) -> StageOutcome {
         match arguments {
-            [b"ON"] => self.push_fencing(Fencing::Ok),
+            [b"ON"] => self.push_fencing(FencingStatus::Ok),
             [b"OUTAGES"] => self.profile.wants_outages = true,
-            _ => return Next::Wait(Need::Report, Stage::Send),
+            _ => return StageOutcome::Wait(CommandNeed::Report, CommandStage::Send),
         }
         self.answered(b"+OK\r\n")
     }

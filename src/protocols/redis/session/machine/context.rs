@@ -3,38 +3,38 @@
 
 use std::time::{Duration, Instant};
 
-use super::permit::Permit;
-use super::profile::Profile;
-use super::resource::Resource;
-use crate::decide::rules::redis::{Act, Key};
-use crate::decide::rules::verdict::{Claims, Merged};
+use super::flight::MachineFlight;
+use super::profile::ClientProfile;
+use super::resource::CommandResource;
+use crate::decide::rules::redis::{CommandKey, RedisRuleInput};
+use crate::decide::rules::verdict::{MergedClaim, RequestClaims};
 use crate::gate::admission::Refusal;
-use crate::marks::keeper::{Cut, Refused};
-use crate::protocols::redis::credentials::{LoggedIn, User};
-use crate::protocols::redis::error_reply::ErrorReply;
-use crate::wire::resp::ProtocolError;
+use crate::marks::keeper::{AdmissionError, FlightCut};
+use crate::protocols::redis::credentials::{CheckedRedisLogin, RedisUser};
+use crate::protocols::redis::error_reply::RedisRefusal;
+use crate::wire::resp::RespError;
 
 /// The gate, as the machine sees it.
-pub(crate) trait Context {
-    type Flight: Permit;
+pub(crate) trait MachineContext {
+    type Flight: MachineFlight;
 
     /// A flight, if the tokens for all these resources are open.
-    fn admit(&mut self, resources: &[Resource], write: bool) -> Option<Self::Flight>;
+    fn admit(&mut self, resources: &[CommandResource], write: bool) -> Option<Self::Flight>;
 
     /// The same for one claim, and an unfenced flight that stands in its final place. `before` has the same claim.
     fn admit_into(
         &mut self,
         flight: &mut Self::Flight,
-        claim: Merged<'_>,
+        claim: MergedClaim<'_>,
         write: bool,
         before: Option<&Self::Flight>,
     ) -> bool;
 
     /// Why the marks would refuse these tokens at this moment. This raises nothing.
-    fn look(&self, resources: &[Resource]) -> Option<Refused>;
+    fn check_tokens(&self, resources: &[CommandResource]) -> Option<AdmissionError>;
 
     /// The refusal that the client and the log get for this denial.
-    fn describe(&self, denial: Denial, resources: &[Resource]) -> Refusal;
+    fn describe(&self, denial: FenceDenial, resources: &[CommandResource]) -> Refusal;
 
     /// Whether requests for this resource wait for what a crash has left behind, or for another gate.
     fn is_recovering(&self, resource: &str) -> bool;
@@ -43,10 +43,10 @@ pub(crate) trait Context {
     fn has_new_keeper(&self) -> bool;
 
     /// The write has its reply, and may still take effect. Returns the time at which its doubt ends.
-    fn leave_in_doubt(&mut self, flight: Self::Flight, resources: &[Resource]) -> Instant;
+    fn leave_in_doubt(&mut self, flight: Self::Flight, resources: &[CommandResource]) -> Instant;
 
     /// Checks a login against the listener's `clients`. With `reports`, a failure is counted and logged.
-    fn check_login(&self, user: Option<User>, reports: bool) -> Option<LoggedIn>;
+    fn check_login(&self, user: Option<RedisUser>, reports: bool) -> Option<CheckedRedisLogin>;
 
     /// The `AUTH` with the gate's credentials, if it has any.
     fn own_login(&self) -> Option<Vec<u8>>;
@@ -54,34 +54,34 @@ pub(crate) trait Context {
     /// Counts and logs what the rules have found in a command, whether it `passes` or is refused.
     fn report_command<'k>(
         &mut self,
-        act: &Act<'_>,
-        keys: impl Iterator<Item = Key<'k>> + Clone,
-        claims: &Claims,
-        profile: &Profile,
+        act: &RedisRuleInput<'_>,
+        keys: impl Iterator<Item = CommandKey<'k>> + Clone,
+        claims: &RequestClaims,
+        profile: &ClientProfile,
         passes: bool,
     );
 
-    fn report(&mut self, event: Event<'_>);
+    fn report(&mut self, event: MachineEvent<'_>);
 }
 
 /// Why the fences stop a command.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Denial {
-    Refused(Refused),
-    Cut(Cut),
+pub(crate) enum FenceDenial {
+    Refused(AdmissionError),
+    Cut(FlightCut),
 }
 
 /// Something for the metrics or the log. No decision depends on it.
-pub(crate) enum Event<'e> {
+pub(crate) enum MachineEvent<'e> {
     /// With `is_observed`, the listener only observes, and the command goes on.
     Refused {
-        error: &'e ErrorReply,
-        profile: &'e Profile,
+        error: &'e RedisRefusal,
+        profile: &'e ClientProfile,
         is_observed: bool,
     },
     /// A command has passed its fences. Those of the fast loop have no number.
     Admitted {
-        resources: &'e [Resource],
+        resources: &'e [CommandResource],
         number: Option<u64>,
         has_raised: bool,
     },
@@ -103,12 +103,12 @@ pub(crate) enum Event<'e> {
     },
     /// The server has needed this time for a write without a fence.
     TimeWithoutFence(Duration),
-    Notice(Notice),
+    Notice(SessionNotice),
 }
 
 /// Something unusual that has happened on the connection.
 #[derive(Debug)]
-pub(crate) enum Notice {
+pub(crate) enum SessionNotice {
     CommandWithoutLogin,
     CommandOfReplica,
     /// A reload has brought settings that the connection could write past.
@@ -117,7 +117,7 @@ pub(crate) enum Notice {
     DelaysReload,
     /// The client reads no replies, and a new holder waits for its write.
     DelaysHolder,
-    UnreadableReply(ProtocolError),
+    UnreadableReply(RespError),
     /// The server and the gate disagree on whether a command is a part of a transaction.
     TransactionMismatch,
     /// The server has refused `EXEC`, and may still have the transaction.

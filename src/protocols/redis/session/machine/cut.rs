@@ -1,18 +1,18 @@
 //! Takes back requests that may not be sent any more, and answers their clients. A request that needs no token
 //! waits for the raise instead, unless the server has got a part of it (S15).
 
-use super::Machine;
-use super::command::Request;
-use super::context::{Context, Denial};
+use super::RedisMachine;
+use super::command::AdmissionRequest;
+use super::context::{FenceDenial, MachineContext};
+use super::flight::MachineFlight;
 use super::pending::{PendingReply, ReplyKind, STILL_COMING};
-use super::permit::Permit;
-use super::resource::{Resource, asks, error_reply};
+use super::resource::{CommandResource, claims_of, error_reply};
 use crate::base::Reason;
 use crate::gate::admission::Refusal;
-use crate::marks::keeper::Cut;
-use crate::protocols::redis::error_reply::ErrorReply;
+use crate::marks::keeper::FlightCut;
+use crate::protocols::redis::error_reply::RedisRefusal;
 
-impl<C: Context> Machine<'_, C> {
+impl<C: MachineContext> RedisMachine<'_, C> {
     /// Takes the next request back, if it may not be sent any more. Returns whether it has.
     pub(super) fn cut_if_stale(&mut self) -> bool {
         let next = self.pending.next_unsent();
@@ -25,12 +25,12 @@ impl<C: Context> Machine<'_, C> {
 
     /// Cuts the first request that was not sent whole.
     #[cold]
-    pub(super) fn cut_next(&mut self, cut: Cut) {
+    pub(super) fn cut_next(&mut self, cut: FlightCut) {
         self.pending.isolate_next();
         let Some(next) = self.pending.next_unsent() else {
             return;
         };
-        if self.outbox.has_sent_part_of(next.place.start) {
+        if self.outbox.has_sent_part_of(next.range.start) {
             return self.cut_in_the_middle(cut);
         }
         match next.may_pass_after(cut) {
@@ -40,7 +40,7 @@ impl<C: Context> Machine<'_, C> {
     }
 
     /// The server waits for the rest of the next request, so no more bytes may be sent on this connection.
-    fn cut_in_the_middle(&mut self, cut: Cut) {
+    fn cut_in_the_middle(&mut self, cut: FlightCut) {
         let Some(next) = self.pending.next_unsent() else {
             return;
         };
@@ -48,19 +48,19 @@ impl<C: Context> Machine<'_, C> {
         let stale = self.pending.first_stale().unwrap_or(next);
         let is_next = std::ptr::eq(stale, next);
         let muted = next.muted;
-        let answer = self.error_for(&self.cut_error(stale, cut));
+        let own_reply = self.error_for(&self.cut_error(stale, cut));
         self.drop_unsent();
-        if let Some(answer) = answer.filter(|_| is_next) {
-            self.pending.push_own(answer, muted);
+        if let Some(own_reply) = own_reply.filter(|_| is_next) {
+            self.pending.push_own(own_reply, muted);
         }
     }
 
     /// The request for which sending is paused.
-    pub fn paused_request(&self) -> Request {
+    pub fn paused_request(&self) -> AdmissionRequest {
         let next = self.pending.next_unsent();
         let resources = next.map(|next| next.resources.clone()).unwrap_or_default();
-        let timeout = |resource: &Resource| self.config.rules.rules[resource.rule()].drain_timeout;
-        Request {
+        let timeout = |resource: &CommandResource| self.config.rules.rules[resource.rule()].drain_timeout;
+        AdmissionRequest {
             timeout: resources.iter().map(timeout).min().unwrap_or_default(),
             resources,
             write: true,
@@ -68,7 +68,7 @@ impl<C: Context> Machine<'_, C> {
     }
 
     /// The paused request has got a new flight, or is refused. `None` if the client has left meanwhile.
-    pub fn on_admitted_again(&mut self, outcome: Option<Result<C::Flight, ErrorReply>>) {
+    pub fn on_admitted_again(&mut self, outcome: Option<Result<C::Flight, RedisRefusal>>) {
         match outcome {
             Some(Ok(flight)) => self.pending.renew_next(flight),
             Some(Err(error)) => self.refuse_unsent(&error),
@@ -78,9 +78,9 @@ impl<C: Context> Machine<'_, C> {
     }
 
     /// Refuses the next request, of which the server has got no byte. In an outage, the later ones are dropped with it.
-    fn refuse_unsent(&mut self, error: &ErrorReply) {
+    fn refuse_unsent(&mut self, error: &RedisRefusal) {
         match self.error_for(error) {
-            Some(answer) => self.refuse_next(answer),
+            Some(own_reply) => self.refuse_next(own_reply),
             None => self.drop_unsent(),
         }
     }
@@ -92,33 +92,34 @@ impl<C: Context> Machine<'_, C> {
     }
 
     /// Gives this answer to the next request, and to the rest of its transaction.
-    fn refuse_next(&mut self, answer: Vec<u8>) {
+    fn refuse_next(&mut self, own_reply: Vec<u8>) {
         let next = self.pending.next_unsent();
         match next.is_some_and(|next| next.in_transaction || matches!(next.kind, ReplyKind::Exec)) {
-            true => self.refuse_transaction(answer),
-            false => self.answer_next(answer),
+            true => self.refuse_transaction(own_reply),
+            false => self.answer_next(own_reply),
         }
     }
 
     /// Answers the next request in place of the server, which has got no byte of it.
-    pub(super) fn answer_next(&mut self, answer: Vec<u8>) {
-        let Some(place) = self.pending.refuse_next(answer) else {
+    pub(super) fn answer_next(&mut self, own_reply: Vec<u8>) {
+        let Some(range) = self.pending.refuse_next(own_reply) else {
             return;
         };
-        if place.end == STILL_COMING {
+        if range.end == STILL_COMING {
             self.input.skip_rest();
         }
-        self.outbox.take_back(place);
+        self.outbox.take_back(range);
     }
 
-    pub(super) fn cut_error(&self, reply: &PendingReply<C::Flight>, cut: Cut) -> ErrorReply {
+    pub(super) fn cut_error(&self, reply: &PendingReply<C::Flight>, cut: FlightCut) -> RedisRefusal {
         match cut {
-            Cut::Fenced { index } if reply.may_pass_after(cut) => {
+            FlightCut::Fenced { index } if reply.may_pass_after(cut) => {
                 let detail = "a new holder has interrupted the command; send it again";
-                let refusal = Refusal::new(Reason::Draining, detail).about(&asks(&reply.resources), index);
+                let refusal =
+                    Refusal::new(Reason::Draining, detail).about(&claims_of(&reply.resources), index);
                 error_reply(refusal, &reply.resources)
             }
-            cut => self.denied(Denial::Cut(cut), &reply.resources),
+            cut => self.denied(FenceDenial::Cut(cut), &reply.resources),
         }
     }
 }

@@ -1,25 +1,25 @@
 //! The client's commands as they come.
 //!
-//! While a command is decided, the caller owns its bytes ([`Input::next_command`]), because replies to
+//! While a command is decided, the caller owns its bytes ([`CommandInput::next_command`]), because replies to
 //! earlier commands have to go on meanwhile.
 
 use smallvec::SmallVec;
 
-use crate::base::Buf;
+use crate::base::ByteBuf;
 use crate::base::buf::BUF_MIN;
-use crate::wire::resp::{ProtocolError, Read, Requests, write_command};
+use crate::wire::resp::{CommandParser, CommandStatus, RespError, write_command};
 
 /// The bytes that have come from a client.
 #[derive(Default)]
-pub(crate) struct Input {
-    bytes: Buf,
-    parser: Requests,
-    pub progress: Progress,
-    pub presence: Presence,
+pub(crate) struct CommandInput {
+    bytes: ByteBuf,
+    parser: CommandParser,
+    pub progress: InputMode,
+    pub presence: ClientPresence,
     /// The next command can't be decided before more has come.
     needs_more: bool,
     /// A large command is tried again when so many bytes of it have come. Each try reads all its words.
-    next_look_at: usize,
+    retry_at_len: usize,
     /// The caller has a command, and decides about it.
     is_deciding: bool,
     /// The number of the next command. Those of the fast loop are not counted.
@@ -30,7 +30,7 @@ pub(crate) struct Input {
 
 /// Whether the client is still there.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Presence {
+pub(crate) enum ClientPresence {
     #[default]
     Sending,
     /// It sends nothing any more.
@@ -41,7 +41,7 @@ pub(crate) enum Presence {
 
 /// What the next bytes are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Progress {
+pub(crate) enum InputMode {
     #[default]
     Commands,
     /// More of a large command on its way to the server.
@@ -51,16 +51,16 @@ pub(crate) enum Progress {
 }
 
 /// A command that is being decided.
-pub(crate) struct Received {
-    bytes: Buf,
-    parser: Requests,
+pub(crate) struct ReceivedCommand {
+    bytes: ByteBuf,
+    parser: CommandParser,
     /// Its length; `None` where only a part has come.
     len: Option<usize>,
 }
 
 /// How much of a command has come.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Extent {
+pub(super) enum CommandExtent {
     Whole {
         len: usize,
     },
@@ -74,7 +74,7 @@ pub(super) enum Extent {
 
 /// What the caller has done with a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Disposition {
+pub(super) enum CommandDisposition {
     /// It is sent to the server.
     Sent,
     /// It was answered, and is not sent.
@@ -86,7 +86,7 @@ pub(super) enum Disposition {
 }
 
 /// The words of a command.
-pub type Words<'w> = SmallVec<[&'w [u8]; 8]>;
+pub type ReceivedWords<'w> = SmallVec<[&'w [u8]; 8]>;
 
 /// A command that is larger is decided as soon as its keys have come, and then streamed.
 pub(crate) const STREAM_AT: usize = 64 * 1024;
@@ -97,7 +97,7 @@ const HELD_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The memory for each word of a command beside its bytes: it stands in two lists.
 const WORD_BYTES: usize = 2 * size_of::<&[u8]>();
 
-impl Input {
+impl CommandInput {
     /// Whether the shell may read more.
     #[inline]
     pub fn wants_bytes(&self) -> bool {
@@ -106,7 +106,7 @@ impl Input {
 
     /// `read` adds bytes to the buffer, and returns their number. 0 means that the client has closed its side.
     #[inline]
-    pub fn fill<E>(&mut self, read: impl FnOnce(&mut Buf) -> Result<usize, E>) -> Result<usize, E> {
+    pub fn fill<E>(&mut self, read: impl FnOnce(&mut ByteBuf) -> Result<usize, E>) -> Result<usize, E> {
         let bytes = &mut self.bytes;
         bytes.take_spare();
         if bytes.len() >= STREAM_AT && bytes.end().spare_capacity_mut().len() < BUF_MIN {
@@ -117,7 +117,7 @@ impl Input {
         }
         let len = read(bytes).inspect_err(|_| bytes.release_unless_grown())?;
         match len {
-            0 => self.presence = Presence::HalfClosed,
+            0 => self.presence = ClientPresence::HalfClosed,
             _ => self.needs_more = false,
         }
         Ok(len)
@@ -131,27 +131,27 @@ impl Input {
 
     #[inline]
     pub fn has_ended(&self) -> bool {
-        self.presence != Presence::Sending
+        self.presence != ClientPresence::Sending
     }
 
-    /// Takes out the next command, if enough of it has come. Give it back by [`Input::take_back`].
+    /// Takes out the next command, if enough of it has come. Give it back by [`CommandInput::take_back`].
     ///
     /// # Errors
     /// The bytes are not RESP.
-    pub fn next_command(&mut self) -> Result<Option<Received>, ProtocolError> {
+    pub fn next_command(&mut self) -> Result<Option<ReceivedCommand>, RespError> {
         let len = loop {
             match self.parser.read(self.bytes.filled())? {
-                Read::Nothing(len) => self.bytes.consume(len),
-                Read::Command(len) => break Some(len),
-                Read::More if self.has_enough() => break None,
-                Read::More => {
+                CommandStatus::Nothing(len) => self.bytes.consume(len),
+                CommandStatus::Command(len) => break Some(len),
+                CommandStatus::More if self.has_enough() => break None,
+                CommandStatus::More => {
                     self.needs_more = true;
                     return Ok(None);
                 }
             }
         };
         self.is_deciding = true;
-        Ok(Some(Received {
+        Ok(Some(ReceivedCommand {
             bytes: std::mem::take(&mut self.bytes),
             parser: std::mem::take(&mut self.parser),
             len,
@@ -159,46 +159,46 @@ impl Input {
     }
 
     fn has_enough(&self) -> bool {
-        self.bytes.len() >= self.next_look_at.max(STREAM_AT) && self.parser.known().is_some()
+        self.bytes.len() >= self.retry_at_len.max(STREAM_AT) && self.parser.known().is_some()
     }
 
     /// Takes the bytes of a command back. The next bytes are the command after it, or the rest of it.
-    pub(super) fn take_back(&mut self, command: Received, disposition: Disposition) {
+    pub(super) fn take_back(&mut self, command: ReceivedCommand, disposition: CommandDisposition) {
         let held = command.held();
         self.bytes = command.bytes;
         self.parser = command.parser;
         self.is_deciding = false;
         match (disposition, command.len) {
-            (Disposition::Postponed, _) => return,
-            (Disposition::NeedsMore, _) => {
-                self.next_look_at = (2 * held).min(HELD_BYTES_MAX);
+            (CommandDisposition::Postponed, _) => return,
+            (CommandDisposition::NeedsMore, _) => {
+                self.retry_at_len = (2 * held).min(HELD_BYTES_MAX);
                 self.needs_more = true;
                 return;
             }
-            (Disposition::Sent | Disposition::Answered, Some(len)) => {
+            (CommandDisposition::Sent | CommandDisposition::Answered, Some(len)) => {
                 self.consume(len);
                 if len > STREAM_AT {
                     // The list of its words needs memory, and the client may never send as many again.
-                    self.parser = Requests::default();
+                    self.parser = CommandParser::default();
                 }
             }
-            (Disposition::Sent, None) => self.progress = Progress::Streaming,
-            (Disposition::Answered, None) => self.progress = Progress::Skipping,
+            (CommandDisposition::Sent, None) => self.progress = InputMode::Streaming,
+            (CommandDisposition::Answered, None) => self.progress = InputMode::Skipping,
         }
-        self.next_look_at = 0;
+        self.retry_at_len = 0;
         self.number += 1;
     }
 
-    /// More of a large command. Returns the piece, and whether the command ends with it. [`Input::consume`]
+    /// More of a large command. Returns the piece, and whether the command ends with it. [`CommandInput::consume`]
     /// takes the piece.
     ///
     /// # Errors
     /// The rest is not RESP. The server may have got a part of the command.
-    pub fn next_piece(&mut self) -> Result<(&[u8], bool), ProtocolError> {
+    pub fn next_piece(&mut self) -> Result<(&[u8], bool), RespError> {
         let passed = self.parser.pass(self.bytes.filled())?;
         if passed.ends {
-            self.progress = Progress::Commands;
-            self.parser = Requests::default();
+            self.progress = InputMode::Commands;
+            self.parser = CommandParser::default();
         }
         self.needs_more = passed.len == 0;
         Ok((&self.bytes.filled()[..passed.len], passed.ends))
@@ -206,41 +206,41 @@ impl Input {
 
     /// Puts a command in front of those that have not been taken yet.
     pub(super) fn put_back(&mut self, command: &[u8], retries: u32) {
-        debug_assert!(!self.is_deciding && self.progress == Progress::Commands);
+        debug_assert!(!self.is_deciding && self.progress == InputMode::Commands);
         let all = [command, self.bytes.filled()].concat();
         self.bytes.clear();
         self.bytes.end().extend_from_slice(&all);
-        self.parser = Requests::default();
+        self.parser = CommandParser::default();
         self.needs_more = false;
         self.retries = retries;
     }
 
     /// The rest of the large command is discarded as it comes.
     pub fn skip_rest(&mut self) {
-        debug_assert_eq!(self.progress, Progress::Streaming);
-        self.progress = Progress::Skipping;
+        debug_assert_eq!(self.progress, InputMode::Streaming);
+        self.progress = InputMode::Skipping;
     }
 
     /// Throws away what has come. Returns how many commands have begun in it.
     ///
     /// # Errors
     /// The bytes are not RESP.
-    pub fn skip_commands(&mut self) -> Result<u64, ProtocolError> {
+    pub fn skip_commands(&mut self) -> Result<u64, RespError> {
         let mut count = 0;
         while !self.bytes.is_empty() {
             let len = match self.progress {
-                Progress::Streaming | Progress::Skipping => self.next_piece()?.0.len(),
-                Progress::Commands => match self.parser.read(self.bytes.filled())? {
-                    Read::Nothing(len) => len,
-                    Read::Command(len) => {
+                InputMode::Streaming | InputMode::Skipping => self.next_piece()?.0.len(),
+                InputMode::Commands => match self.parser.read(self.bytes.filled())? {
+                    CommandStatus::Nothing(len) => len,
+                    CommandStatus::Command(len) => {
                         count += 1;
                         len
                     }
-                    Read::More if self.parser.known().is_some() => {
-                        (self.progress, count) = (Progress::Skipping, count + 1);
+                    CommandStatus::More if self.parser.known().is_some() => {
+                        (self.progress, count) = (InputMode::Skipping, count + 1);
                         continue;
                     }
-                    Read::More => 0,
+                    CommandStatus::More => 0,
                 },
             };
             if len == 0 {
@@ -273,14 +273,14 @@ impl Input {
     /// Whether all that has come was taken, and no rest of a command is to come.
     #[inline]
     pub fn is_between_commands(&self) -> bool {
-        self.bytes.is_empty() && self.progress == Progress::Commands
+        self.bytes.is_empty() && self.progress == InputMode::Commands
     }
 
     /// Whether no command is under way. A command that has not come whole counts only if the server has got a
     /// part of it.
     pub fn is_idle(&self) -> bool {
         let nothing = self.bytes.is_empty() || self.needs_more;
-        nothing && !self.is_deciding && self.progress == Progress::Commands
+        nothing && !self.is_deciding && self.progress == InputMode::Commands
     }
 
     #[inline]
@@ -290,7 +290,7 @@ impl Input {
 
     /// For commands that stay in the buffer while they are decided.
     #[inline]
-    pub fn in_place(&mut self) -> (&mut Buf, &mut Requests) {
+    pub fn in_place(&mut self) -> (&mut ByteBuf, &mut CommandParser) {
         (&mut self.bytes, &mut self.parser)
     }
 
@@ -300,16 +300,16 @@ impl Input {
     }
 }
 
-impl Received {
+impl ReceivedCommand {
     /// The words that have come.
-    pub fn words(&self) -> Words<'_> {
+    pub fn words(&self) -> ReceivedWords<'_> {
         self.parser.words(self.bytes.filled()).collect()
     }
 
-    pub(super) fn extent(&self) -> Extent {
+    pub(super) fn extent(&self) -> CommandExtent {
         match self.len {
-            Some(len) => Extent::Whole { len },
-            None => Extent::Part {
+            Some(len) => CommandExtent::Whole { len },
+            None => CommandExtent::Part {
                 words: self.parser.known().map_or(0, |known| known.count),
                 may_grow: self.held() < HELD_BYTES_MAX,
             },
@@ -345,9 +345,9 @@ impl Received {
     }
 }
 
-impl Extent {
+impl CommandExtent {
     pub fn is_whole(self) -> bool {
-        matches!(self, Extent::Whole { .. })
+        matches!(self, CommandExtent::Whole { .. })
     }
 }
 
@@ -355,20 +355,20 @@ impl Extent {
 mod tests {
     use super::*;
 
-    fn input(bytes: &[u8]) -> Input {
-        let mut input = Input::default();
+    fn input(bytes: &[u8]) -> CommandInput {
+        let mut input = CommandInput::default();
         input.bytes.end().extend_from_slice(bytes);
         input
     }
 
-    fn next(input: &mut Input) -> Option<Received> {
+    fn next(input: &mut CommandInput) -> Option<ReceivedCommand> {
         input.next_command().unwrap()
     }
 
     #[test]
     fn a_command_stays_until_it_is_decided() {
         let mut input = input(b"\r\n*1\r\n$4\r\nPING\r\n*1\r\n$4\r\nQU");
-        for disposition in [Disposition::Postponed, Disposition::Answered] {
+        for disposition in [CommandDisposition::Postponed, CommandDisposition::Answered] {
             let command = next(&mut input).unwrap();
             assert!(command.extent().is_whole() && !input.is_idle());
             assert_eq!(command.words()[..], [b"PING"]);
@@ -388,10 +388,10 @@ mod tests {
         assert!(next(&mut input).is_none());
         input.bytes.end().extend_from_slice(&value);
         let command = next(&mut input).unwrap();
-        assert!(matches!(command.extent(), Extent::Part { words: 3, .. }));
+        assert!(matches!(command.extent(), CommandExtent::Part { words: 3, .. }));
         assert_eq!(command.words().len(), 2);
-        input.take_back(command, Disposition::Sent);
-        assert_eq!(input.progress, Progress::Streaming);
+        input.take_back(command, CommandDisposition::Sent);
+        assert_eq!(input.progress, InputMode::Streaming);
         let (piece, ends) = input.next_piece().unwrap();
         let len = piece.len();
         assert_eq!((len, ends), (head.len() + value.len(), false));
@@ -399,7 +399,7 @@ mod tests {
         assert_eq!(input.bytes.capacity(), 0, "it held much");
         input.bytes.end().extend_from_slice(b"\r\n*1");
         assert_eq!(input.next_piece().unwrap(), (&b"\r\n"[..], true));
-        assert_eq!(input.progress, Progress::Commands);
+        assert_eq!(input.progress, InputMode::Commands);
     }
 
     #[test]
@@ -407,8 +407,11 @@ mod tests {
         let words = b"$1\r\nk\r\n".repeat(STREAM_AT / 7 + 1);
         let mut input = input(&[b"*100000\r\n", &words[..]].concat());
         let command = next(&mut input).unwrap();
-        assert!(matches!(command.extent(), Extent::Part { may_grow: true, .. }));
-        input.take_back(command, Disposition::NeedsMore);
+        assert!(matches!(
+            command.extent(),
+            CommandExtent::Part { may_grow: true, .. }
+        ));
+        input.take_back(command, CommandDisposition::NeedsMore);
         input.bytes.end().extend_from_slice(&words[..70]);
         assert!(next(&mut input).is_none());
     }

@@ -3,22 +3,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Machine;
-use super::blocked::{Blocked, Pop};
-use super::command::{Command, Next, NotSent, Request, Role, Stage, Step};
-use super::context::Context;
-use super::pending::{Exposure, ReplyKind};
+use super::RedisMachine;
+use super::blocked::{BlockingCommand, BlockingPop};
+use super::command::{
+    AdmissionRequest, CommandRole, CommandStage, CommandState, NotSent, StageOutcome, StageResult,
+};
+use super::context::MachineContext;
+use super::pending::{ReloadExposure, ReplyKind};
 use super::resource::objected;
 use super::screen::only_reads;
 use crate::decide::rules::redis;
-use crate::decide::rules::verdict::{Claims, Verdict};
-use crate::protocols::redis::classify::{Kind, only_shows};
+use crate::decide::rules::verdict::{RequestClaims, Verdict};
+use crate::protocols::redis::classify::{CommandEffect, only_shows};
 use crate::protocols::redis::command::{lower, may_block};
-use crate::protocols::redis::keys::Keys;
-use crate::wire::resp::addresses::Listing;
+use crate::protocols::redis::keys::CommandKeys;
+use crate::wire::resp::addresses::AddressListing;
 
-impl<C: Context> Machine<'_, C> {
-    pub(super) fn judge(&mut self, command: &mut Command<C::Flight>, words: &[&[u8]]) -> Step {
+impl<C: MachineContext> RedisMachine<'_, C> {
+    pub(super) fn judge(&mut self, command: &mut CommandState<C::Flight>, words: &[&[u8]]) -> StageResult {
         let table = Arc::clone(self.server.table.as_ref().expect("the keys were found with it"));
         let entry = table.find(words[0], words.get(1).copied());
         let first = lower(words[0]);
@@ -31,7 +33,7 @@ impl<C: Context> Machine<'_, C> {
         }
         let name = entry.map_or_else(|| str::from_utf8(&first).unwrap_or_default(), |entry| &entry.name);
         let kind = self.extract_claims(name, entry, &command.keys, words)?;
-        let claims = &self.notes.claims;
+        let claims = &self.scratch.claims;
         let verdict = claims.verdict();
         if kind.write
             && !in_transaction
@@ -41,64 +43,64 @@ impl<C: Context> Machine<'_, C> {
             return Err(NotSent::AwaitsReplies);
         }
 
-        command.role = Role::Data {
+        command.role = CommandRole::Data {
             name: name.as_bytes().into(),
             kind,
         };
-        self.used.note_all(claims, &self.profile.identity);
+        self.used.record_all(claims, &self.profile.identity);
         match verdict {
             Verdict::Refuse(objection) => return Err(objected(objection, claims, name).into()),
-            Verdict::Compare => command.request = Request::of(claims, kind.write),
+            Verdict::Compare => command.request = AdmissionRequest::of(claims, kind.write),
             Verdict::Pass | Verdict::Observe => {}
         }
-        command.reply = Listing::of(words).map_or(ReplyKind::Plain, ReplyKind::Listing);
+        command.reply = AddressListing::of(words).map_or(ReplyKind::Plain, ReplyKind::Listing);
         command.is_timed = is_timed(claims, kind.write);
-        command.exposure = Exposure::of(claims, kind.write, &self.profile.identity);
+        command.exposure = ReloadExposure::of(claims, kind.write, &self.profile.identity);
         let may_block = entry.is_some_and(|entry| may_block(name, entry.flags.blocking, words));
         if in_transaction {
             return self.add_to_transaction(command, name, kind.write, may_block);
         }
 
         // Libraries send commands such as `INFO` when they connect, and a holder may begin with a read that isn't compared.
-        command.needs_place = verdict == Verdict::Compare
+        command.needs_slot = verdict == Verdict::Compare
             || kind.write
             || may_block
             || !command.keys.is_empty() && !self.profile.is_holder;
         if may_block {
             self.prepare_blocking(command, name, words);
         }
-        Ok(Next::Go(Stage::Admit))
+        Ok(StageOutcome::Go(CommandStage::Admit))
     }
 
     /// Puts the command's claims into the notes.
     fn extract_claims(
         &mut self,
         name: &str,
-        entry: Option<&redis::Command>,
-        keys: &Keys,
+        entry: Option<&redis::CommandSpec>,
+        keys: &CommandKeys,
         words: &[&[u8]],
-    ) -> Result<Kind, NotSent> {
+    ) -> Result<CommandEffect, NotSent> {
         let rules = self.config.rules;
-        let kind = Kind::of(entry, keys, rules);
+        let kind = CommandEffect::of(entry, keys, rules);
         let act = self.config.act(name, kind, &self.profile.identity);
-        rules.extract(&act, keys.of(words, kind.write), &mut self.notes);
-        if matches!(keys, Keys::Withheld) {
-            rules.miss_keys(&act, &mut self.notes);
+        rules.extract(&act, keys.of(words, kind.write), &mut self.scratch);
+        if matches!(keys, CommandKeys::Withheld) {
+            rules.refuse_unknown_keys(&act, &mut self.scratch);
         }
         if self.profile.is_reader() {
             if kind.write || !entry.is_some_and(only_shows) {
                 return Err(only_reads(name.as_bytes()));
             }
-            self.notes.claims.forget_tokens();
+            self.scratch.claims.forget_tokens();
         }
         Ok(kind)
     }
 
-    fn prepare_blocking(&self, command: &mut Command<C::Flight>, name: &str, words: &[&[u8]]) {
-        let has_token = !self.notes.claims.writes_without_token();
+    fn prepare_blocking(&self, command: &mut CommandState<C::Flight>, name: &str, words: &[&[u8]]) {
+        let has_token = !self.scratch.claims.writes_without_token();
         let is_whole = command.extent.is_whole();
-        let pop = is_whole.then(|| Pop::of(name, words, has_token, self.now));
-        let blocked = Blocked::new(name, pop.flatten());
+        let pop = is_whole.then(|| BlockingPop::of(name, words, has_token, self.now));
+        let blocked = BlockingCommand::new(name, pop.flatten());
         // Its timeout also limits the wait at its fences.
         if let Some(time_left) = blocked
             .pop_without_token()
@@ -112,7 +114,7 @@ impl<C: Context> Machine<'_, C> {
 
 /// Whether `fencegate traffic` wants the time of a command with these claims.
 #[inline]
-pub(super) fn is_timed(claims: &Claims, write: bool) -> bool {
+pub(super) fn is_timed(claims: &RequestClaims, write: bool) -> bool {
     write && !claims.is_only_enforced() && !claims.is_exempt()
 }
 

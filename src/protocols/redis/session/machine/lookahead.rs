@@ -7,95 +7,97 @@
 
 use std::collections::HashMap;
 
-use super::command::{Request, Waiting};
-use super::context::Context;
-use super::input::Words;
-use super::profile::Transaction;
+use super::command::{AdmissionRequest, WaitingCommand};
+use super::context::MachineContext;
+use super::input::ReceivedWords;
+use super::profile::MultiTransaction;
 use super::tokens::read_fence;
-use super::{Config, Machine};
+use super::{MachineConfig, RedisMachine};
 use crate::decide::fence::Claim;
-use crate::decide::rules::redis::{Identity, Notes, Place, Table};
-use crate::decide::rules::verdict::{Claims, Verdict};
-use crate::gate::admission::ask;
-use crate::marks::keeper::Ask;
-use crate::observe::statement::Stated;
-use crate::protocols::redis::classify::Kind;
+use crate::decide::rules::redis::{CommandTable, ConnectionTokens, FencePosition, RedisScratch};
+use crate::decide::rules::verdict::{RequestClaims, Verdict};
+use crate::gate::admission::resource_claim;
+use crate::marks::keeper::FenceClaim;
+use crate::observe::statement::RawStatement;
+use crate::protocols::redis::classify::CommandEffect;
 use crate::protocols::redis::command::{ConnectionCommand, may_block};
 use crate::protocols::redis::credentials::touches_secrets;
-use crate::protocols::redis::keys::Keys;
-use crate::wire::resp::{Read, Requests};
+use crate::protocols::redis::keys::CommandKeys;
+use crate::wire::resp::{CommandParser, CommandStatus};
 
 /// A command, or the `EXEC` of a transaction, whose tokens are going to be compared.
-pub(crate) struct Upcoming {
+pub(crate) struct UpcomingRequest {
     pub number: u64,
-    pub request: Request,
-    pub stated: Stated,
+    pub request: AdmissionRequest,
+    pub stated: RawStatement,
 }
 
 /// Follows the connection through commands that are not taken yet.
-struct Lookahead<'m> {
-    config: Config<'m>,
-    table: &'m Table,
+struct PipelineLookahead<'m> {
+    config: MachineConfig<'m>,
+    table: &'m CommandTable,
     takes_multi: bool,
-    identity: Identity,
-    transaction: Option<Transaction>,
-    notes: Notes,
-    presented: Presented,
+    identity: ConnectionTokens,
+    transaction: Option<MultiTransaction>,
+    scratch: RedisScratch,
+    presented: PresentedClaims,
     /// The request of the last command, if it has one.
-    found: Option<Request>,
+    found: Option<AdmissionRequest>,
 }
 
 /// The token and the `max_step` with which the commands so far have named each resource.
 #[derive(Default)]
-struct Presented(HashMap<Box<str>, (Claim, Option<u64>)>);
+struct PresentedClaims(HashMap<Box<str>, (Claim, Option<u64>)>);
 
-impl<C: Context> Machine<'_, C> {
+impl<C: MachineContext> RedisMachine<'_, C> {
     /// Whether raises may be started ahead. A request that the server has not got yet could be cut by one of them.
-    pub fn may_look_ahead(&self, waiting: &Waiting<C::Flight>) -> bool {
+    pub fn may_look_ahead(&self, waiting: &WaitingCommand<C::Flight>) -> bool {
         !waiting.received.behind().is_empty() && self.outbox.is_empty() && !self.is_ending
     }
 
     /// The first commands behind the waiting one for which `would_raise` is true, but at most `limit`.
     pub fn look_ahead(
         &mut self,
-        waiting: &Waiting<C::Flight>,
+        waiting: &WaitingCommand<C::Flight>,
         limit: usize,
-        would_raise: impl Fn(&Request) -> bool,
-    ) -> Vec<Upcoming> {
+        would_raise: impl Fn(&AdmissionRequest) -> bool,
+    ) -> Vec<UpcomingRequest> {
         let Some(table) = &self.server.table else {
             return Vec::new();
         };
-        let mut lookahead = Lookahead {
+        let mut lookahead = PipelineLookahead {
             config: self.config,
             table,
             takes_multi: self.server.takes_multi,
             identity: self.profile.identity.clone(),
             transaction: None,
-            notes: Notes::default(),
-            presented: Presented::default(),
+            scratch: RedisScratch::default(),
+            presented: PresentedClaims::default(),
             found: None,
         };
         // In a transaction, only its `EXEC` waits.
         lookahead.identity.end_transaction();
         for resource in &waiting.request().resources {
-            lookahead.presented.agrees(&resource.ask());
+            lookahead.presented.agrees(&resource.as_claim());
         }
-        let mut parser = Requests::default();
+        let mut parser = CommandParser::default();
         let mut behind = waiting.received.behind();
         let mut number = self.input.number;
         let mut upcoming = Vec::new();
         while upcoming.len() < limit {
             let len = match parser.read(behind) {
-                Ok(Read::Nothing(len)) => len,
-                Ok(Read::Command(len)) if lookahead.follow(&parser.words(behind).collect()).is_some() => {
+                Ok(CommandStatus::Nothing(len)) => len,
+                Ok(CommandStatus::Command(len))
+                    if lookahead.follow(&parser.words(behind).collect()).is_some() =>
+                {
                     number += 1;
                     len
                 }
-                Ok(Read::Command(_) | Read::More) | Err(_) => break,
+                Ok(CommandStatus::Command(_) | CommandStatus::More) | Err(_) => break,
             };
             if let Some(request) = lookahead.found.take().filter(&would_raise) {
                 let stated = self.profile.stated_with(&lookahead.identity);
-                upcoming.push(Upcoming {
+                upcoming.push(UpcomingRequest {
                     number,
                     request,
                     stated,
@@ -112,9 +114,9 @@ impl<C: Context> Machine<'_, C> {
     }
 }
 
-impl Lookahead<'_> {
+impl PipelineLookahead<'_> {
     /// Follows one command. `None` if nothing behind it is certain.
-    fn follow(&mut self, words: &Words<'_>) -> Option<()> {
+    fn follow(&mut self, words: &ReceivedWords<'_>) -> Option<()> {
         let rules = self.config.rules;
         if self.config.has_credentials && touches_secrets(words, true) {
             return None;
@@ -124,18 +126,20 @@ impl Lookahead<'_> {
         };
         match (known, &mut self.transaction, &words[..]) {
             (ConnectionCommand::Fence, transaction, [_, arguments @ ..]) => {
-                let place = transaction.as_ref().map_or(Place::Outside, Transaction::place);
+                let place = transaction
+                    .as_ref()
+                    .map_or(FencePosition::Outside, MultiTransaction::place);
                 let change = read_fence(rules, arguments).ok()?;
                 rules.present(&mut self.identity, &change, place).ok()?;
             }
             (ConnectionCommand::Multi, None, [_]) if self.takes_multi => {
-                self.transaction = Some(Transaction::default());
+                self.transaction = Some(MultiTransaction::default());
             }
             (ConnectionCommand::Exec, transaction @ Some(_), [_]) => {
                 let open = transaction.take().filter(|queued| queued.abort_error().is_none());
                 self.found = open.and_then(|queued| request_of(&queued.claims, queued.write));
             }
-            (ConnectionCommand::Harmless, _, [name, ..]) if is_idle(name) => self.note_command(),
+            (ConnectionCommand::Harmless, _, [name, ..]) if is_idle(name) => self.record_command(),
             _ => return None,
         }
         Some(())
@@ -143,23 +147,23 @@ impl Lookahead<'_> {
 
     fn follow_by_keys(&mut self, words: &[&[u8]]) -> Option<()> {
         let entry = self.table.find(words[0], words.get(1).copied())?;
-        let keys = Keys::told_by(entry, words)?;
+        let keys = CommandKeys::from_table(entry, words)?;
         // The commands behind one that blocks may never get their turn.
         if self.transaction.is_none() && may_block(&entry.name, entry.flags.blocking, words) {
             return None;
         }
         let rules = self.config.rules;
-        let kind = Kind::of(Some(entry), &keys, rules);
+        let kind = CommandEffect::of(Some(entry), &keys, rules);
         let act = self.config.act(&entry.name, kind, &self.identity);
-        rules.extract(&act, keys.of(words, kind.write), &mut self.notes);
-        self.note_command();
-        let claims = &self.notes.claims;
+        rules.extract(&act, keys.of(words, kind.write), &mut self.scratch);
+        self.record_command();
+        let claims = &self.scratch.claims;
         if matches!(claims.verdict(), Verdict::Refuse(_)) {
-            self.transaction.iter_mut().for_each(Transaction::abort);
+            self.transaction.iter_mut().for_each(MultiTransaction::abort);
             return Some(());
         }
-        let mut named = claims.enforced().map(ask);
-        if !named.all(|ask| self.presented.agrees(&ask)) {
+        let mut named = claims.enforced().map(resource_claim);
+        if !named.all(|resource_claim| self.presented.agrees(&resource_claim)) {
             return None;
         }
         match &mut self.transaction {
@@ -169,21 +173,23 @@ impl Lookahead<'_> {
         Some(())
     }
 
-    fn note_command(&mut self) {
-        self.transaction.iter_mut().for_each(Transaction::note_command);
+    fn record_command(&mut self) {
+        self.transaction
+            .iter_mut()
+            .for_each(MultiTransaction::record_command);
     }
 }
 
-impl Presented {
+impl PresentedClaims {
     /// Notes an ask. False if an earlier command has named its resource in another way.
-    fn agrees(&mut self, ask: &Ask<'_>) -> bool {
-        let terms = (ask.claim, ask.max_step);
-        *self.0.entry(ask.name.into()).or_insert(terms) == terms
+    fn agrees(&mut self, resource_claim: &FenceClaim<'_>) -> bool {
+        let terms = (resource_claim.claim, resource_claim.max_step);
+        *self.0.entry(resource_claim.name.into()).or_insert(terms) == terms
     }
 }
 
-fn request_of(claims: &Claims, write: bool) -> Option<Request> {
-    (claims.verdict() == Verdict::Compare).then(|| Request::of(claims, write))
+fn request_of(claims: &RequestClaims, write: bool) -> Option<AdmissionRequest> {
+    (claims.verdict() == Verdict::Compare).then(|| AdmissionRequest::of(claims, write))
 }
 
 /// Whether a command of the connection changes nothing.

@@ -27,14 +27,14 @@ mod command;
 mod connection;
 mod context;
 mod cut;
-mod elements;
+mod exec_reply;
+mod flight;
 mod input;
 mod judge;
 mod keys;
 mod lookahead;
 mod outbox;
 mod pending;
-mod permit;
 mod pipeline;
 mod profile;
 mod reader;
@@ -53,52 +53,54 @@ mod used;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub(super) use self::command::{Answer, Need, NotSent, Purpose, Request, Waiting};
-pub(super) use self::context::{Context, Denial, Event, Notice};
-pub(super) use self::input::{Input, OWN_BYTES, Presence, Progress, STREAM_AT};
-pub(super) use self::lookahead::Upcoming;
-use self::outbox::Outbox;
+pub(super) use self::command::{
+    AdmissionRequest, CommandNeed, NeedResult, NotSent, ServerPurpose, WaitingCommand,
+};
+pub(super) use self::context::{FenceDenial, MachineContext, MachineEvent, SessionNotice};
+pub(super) use self::flight::MachineFlight;
+pub(super) use self::input::{ClientPresence, CommandInput, InputMode, OWN_BYTES, STREAM_AT};
+pub(super) use self::lookahead::UpcomingRequest;
+use self::outbox::CommandOutbox;
 pub(super) use self::pending::ReplyKind;
-use self::pending::{Exposure, PendingReplies};
-pub(super) use self::permit::Permit;
-pub(super) use self::profile::Profile;
+use self::pending::{PendingReplies, ReloadExposure};
+pub(super) use self::profile::ClientProfile;
 use self::reader::ReplyReader;
-pub(super) use self::resource::{Resource, asks, error_reply};
-pub(super) use self::server::{Auth, ClientId, Link, RecordStage, Server};
-pub(super) use self::stages::Taken;
-use self::used::Used;
+pub(super) use self::resource::{CommandResource, claims_of, error_reply};
+pub(super) use self::server::{ClientIdState, RecordStage, ServerAuthState, ServerConnKind, ServerConnState};
+pub(super) use self::stages::InputProgress;
+use self::used::UsedResources;
 #[cfg(test)]
 use super::tests::Mistake;
 use crate::base::Reason;
-use crate::decide::rules::redis::{Act, Identity, Notes, Precedent, RedisRules};
-use crate::decide::rules::{Renaming, Rules, Sender, changes_locks};
-use crate::protocols::redis::classify::Kind;
+use crate::decide::rules::redis::{CachedClaim, ConnectionTokens, RedisRuleInput, RedisRules, RedisScratch};
+use crate::decide::rules::{ClientIdentity, RenameEffect, RuleList, changes_locks};
+use crate::protocols::redis::classify::CommandEffect;
 
 /// A session under one configuration.
-pub(crate) struct Machine<'a, C: Context> {
+pub(crate) struct RedisMachine<'a, C: MachineContext> {
     pub context: C,
-    config: Config<'a>,
+    config: MachineConfig<'a>,
     /// The time of the latest event.
     now: Instant,
     /// The shell sets these two.
-    pub reload: Option<Reload>,
-    pub stop: Stop,
+    pub reload: Option<PendingReload>,
+    pub stop: ShutdownStage,
 
     // The client's side.
-    pub input: Input,
-    pub profile: Profile,
-    pub used: Used,
+    pub input: CommandInput,
+    pub profile: ClientProfile,
+    pub used: UsedResources,
 
     // The server's side.
-    pub server: Server,
-    pub outbox: Outbox,
+    pub server: ServerConnState,
+    pub outbox: CommandOutbox,
     pub pending: PendingReplies<C::Flight>,
     reader: ReplyReader,
 
     /// The buffer for the claims of the command that is being decided.
-    notes: Notes,
+    scratch: RedisScratch,
     /// For a key that is read, and for one that is written: see `pipeline.rs`.
-    precedents: [Option<Precedent>; 2],
+    precedents: [Option<CachedClaim>; 2],
     /// The number of the first command behind those whose raises were started ahead.
     ahead_until: u64,
     /// No more commands are taken. The connection ends once the client has got all its replies.
@@ -111,20 +113,20 @@ pub(crate) struct Machine<'a, C: Context> {
 
 /// What a connection keeps when there is a new configuration.
 #[derive(Default)]
-pub(crate) struct SavedState {
-    input: Input,
-    profile: Profile,
-    used: Used,
-    server: Server,
-    outbox: Outbox,
+pub(crate) struct SavedMachineState {
+    input: CommandInput,
+    profile: ClientProfile,
+    used: UsedResources,
+    server: ServerConnState,
+    outbox: CommandOutbox,
     reader: ReplyReader,
 }
 
 /// The listener's settings, and who the client is.
 #[derive(Clone, Copy)]
-pub(crate) struct Config<'a> {
+pub(crate) struct MachineConfig<'a> {
     pub rules: &'a RedisRules,
-    pub sender: Sender<'a>,
+    pub sender: ClientIdentity<'a>,
     /// The listener has `clients`.
     pub checks_logins: bool,
     /// The gate logs in at the server for its clients.
@@ -135,7 +137,7 @@ pub(crate) struct Config<'a> {
 }
 
 /// A newer configuration, with which the connection goes on when its present commands are done.
-pub(crate) struct Reload {
+pub(crate) struct PendingReload {
     pub rules: Arc<RedisRules>,
     /// It lets this client in, and connects to the server in the same way.
     pub keeps_session: bool,
@@ -143,22 +145,22 @@ pub(crate) struct Reload {
 
 /// How far the gate's stop has come.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Stop {
+pub(crate) enum ShutdownStage {
     No,
     /// A pipeline gets a moment to finish, because some libraries repeat all of it if one reply is missing.
     Begun,
-    MomentIsOver,
+    GraceIsOver,
 }
 
 /// Why a session ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum End {
+pub(crate) enum RedisSessionEnd {
     /// There is a new configuration, and no command is under way.
     Replaced,
     /// The client has got all its replies.
-    Order,
+    Graceful,
     /// The client has left, or doesn't read.
-    Gone,
+    ClientGone,
     /// Some replies can't be given any more.
     Lost(Reason),
     /// Another client has unblocked a command that may still run. The client gets that error, and no further reply.
@@ -168,7 +170,7 @@ pub(crate) enum End {
 /// Why a transaction, a blocking command or a large one doesn't go on under the rules that it began with.
 const RULES_CHANGED: &str = "a reload has brought stricter rules since this began; send it again";
 
-impl<'a> Config<'a> {
+impl<'a> MachineConfig<'a> {
     /// Whether the gate may need the client's own login, to end old sessions.
     pub fn keeps_logins(&self) -> bool {
         self.has_proof && !self.has_credentials
@@ -176,8 +178,13 @@ impl<'a> Config<'a> {
 
     /// A command of this client, as the rules see it.
     #[inline]
-    pub fn act(&self, name: &'a str, kind: Kind, identity: &'a Identity) -> Act<'a> {
-        Act {
+    pub fn act(
+        &self,
+        name: &'a str,
+        kind: CommandEffect,
+        identity: &'a ConnectionTokens,
+    ) -> RedisRuleInput<'a> {
+        RedisRuleInput {
             name,
             write: kind.write,
             undeclared: kind.undeclared,
@@ -187,14 +194,14 @@ impl<'a> Config<'a> {
     }
 }
 
-impl<'a, C: Context> Machine<'a, C> {
-    pub fn new(context: C, config: Config<'a>, saved: SavedState, now: Instant) -> Self {
-        let mut machine = Machine {
+impl<'a, C: MachineContext> RedisMachine<'a, C> {
+    pub fn new(context: C, config: MachineConfig<'a>, saved: SavedMachineState, now: Instant) -> Self {
+        let mut machine = RedisMachine {
             context,
             config,
             now,
             reload: None,
-            stop: Stop::No,
+            stop: ShutdownStage::No,
             input: saved.input,
             profile: saved.profile,
             used: saved.used,
@@ -202,7 +209,7 @@ impl<'a, C: Context> Machine<'a, C> {
             outbox: saved.outbox,
             pending: PendingReplies::default(),
             reader: saved.reader,
-            notes: Notes::default(),
+            scratch: RedisScratch::default(),
             precedents: [None, None],
             ahead_until: 0,
             is_ending: false,
@@ -214,9 +221,9 @@ impl<'a, C: Context> Machine<'a, C> {
         machine
     }
 
-    /// After [`End::Replaced`].
-    pub fn save(self) -> SavedState {
-        SavedState {
+    /// After [`RedisSessionEnd::Replaced`].
+    pub fn save(self) -> SavedMachineState {
+        SavedMachineState {
             input: self.input,
             profile: self.profile,
             used: self.used,
@@ -256,7 +263,7 @@ impl<'a, C: Context> Machine<'a, C> {
     #[inline]
     pub fn is_steady(&self) -> bool {
         self.input.is_steady()
-            && self.server.link == Link::Open
+            && self.server.conn_kind == ServerConnKind::Open
             && self.expects_plain_replies()
             && self.outbox.is_empty()
             && self.pending.is_steady()
@@ -283,30 +290,30 @@ impl<'a, C: Context> Machine<'a, C> {
     pub fn waits_for_new_rules(&self) -> bool {
         self.next_config().is_some()
             && self.profile.transaction.is_none()
-            && self.input.progress != Progress::Streaming
+            && self.input.progress != InputMode::Streaming
     }
 
     /// A reload has brought settings under which this connection can't go on. Fenced writes that the server has got are
     /// answered first, because they would otherwise be in doubt.
     #[cold]
-    pub fn on_outdated(&mut self) -> Result<(), End> {
+    pub fn on_outdated(&mut self) -> Result<(), RedisSessionEnd> {
         if !std::mem::replace(&mut self.is_ending, true) {
-            self.log(Notice::Outdated);
+            self.log(SessionNotice::Outdated);
         }
         match !self.pending.awaits_server() || self.pending.has_committed_write() {
             true => Ok(()),
-            false => Err(End::Lost(Reason::Draining)),
+            false => Err(RedisSessionEnd::Lost(Reason::Draining)),
         }
     }
 
     #[inline]
-    fn next_config(&self) -> Option<&Reload> {
+    fn next_config(&self) -> Option<&PendingReload> {
         self.reload.as_ref().filter(|_| !self.is_ending)
     }
 
     /// Whether the latest rules could stop a write that the session's rules let pass.
-    fn overrules(&self, exposure: Exposure) -> bool {
-        self.next_config().is_some_and(|Reload { rules, .. }| {
+    fn overrules(&self, exposure: ReloadExposure) -> bool {
+        self.next_config().is_some_and(|PendingReload { rules, .. }| {
             exposure.lacks_token && rules.is_stricter_than(self.config.rules)
                 || exposure.names_lock && changes_locks(&**rules, self.config.rules)
         })
@@ -314,11 +321,12 @@ impl<'a, C: Context> Machine<'a, C> {
 
     /// Whether the latest rules give some resources other names than the session's rules.
     fn is_renamed(&self) -> bool {
-        let renames = |reload: &Reload| reload.rules.renaming(self.config.rules) == Renaming::Renamed;
+        let renames =
+            |reload: &PendingReload| reload.rules.renaming(self.config.rules) == RenameEffect::Renamed;
         self.next_config().is_some_and(renames)
     }
 
-    fn log(&mut self, notice: Notice) {
-        self.context.report(Event::Notice(notice));
+    fn log(&mut self, notice: SessionNotice) {
+        self.context.report(MachineEvent::Notice(notice));
     }
 }

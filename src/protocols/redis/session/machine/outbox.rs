@@ -1,18 +1,18 @@
 //! The requests that wait to be sent. Each byte has a *place*: its number among all bytes for the server.
 //!
-//! After [`Outbox::end_requests`] no request can be queued. If the server has got only a part of a command,
+//! After [`CommandOutbox::end_requests`] no request can be queued. If the server has got only a part of a command,
 //! it would take the next bytes for the rest of it.
 
 use std::ops::Range;
 use std::time::Instant;
 
-use crate::base::Buf;
+use crate::base::ByteBuf;
 
 #[derive(Debug, Default)]
-pub(crate) struct Outbox {
-    pub bytes: Buf,
+pub(crate) struct CommandOutbox {
+    pub bytes: ByteBuf,
     /// The requests behind `bytes`, which may not be sent yet. `transaction.rs` decides when they go.
-    held: Option<Held>,
+    held: Option<HeldTransaction>,
     /// The number of bytes that the socket has taken.
     sent: u64,
     /// The socket has also taken a part of a TLS record, which can't be changed any more.
@@ -26,8 +26,8 @@ pub(crate) struct Outbox {
 }
 
 #[derive(Debug, Default)]
-struct Held {
-    bytes: Buf,
+struct HeldTransaction {
+    bytes: ByteBuf,
     /// The length of the `MULTI` at their front. It is 0 once that may be sent.
     multi_len: usize,
 }
@@ -35,7 +35,7 @@ struct Held {
 /// How many bytes may wait for a server that takes nothing.
 const BYTES_MAX: usize = 128 * 1024;
 
-impl Outbox {
+impl CommandOutbox {
     /// Adds a request. Returns its place.
     #[inline]
     pub fn queue(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> Range<u64> {
@@ -56,7 +56,7 @@ impl Outbox {
 
     /// Adds the first `len` bytes of `input`, and takes them from there.
     #[inline]
-    pub fn queue_from(&mut self, input: &mut Buf, len: usize) {
+    pub fn queue_from(&mut self, input: &mut ByteBuf, len: usize) {
         if len == input.len() && self.bytes.is_empty() && !self.has_ended && !self.is_holding() {
             std::mem::swap(&mut self.bytes, input);
         } else {
@@ -75,9 +75,9 @@ impl Outbox {
     }
 
     /// Removes the request at the front, or the part of it that has come.
-    pub fn take_back(&mut self, place: Range<u64>) {
-        debug_assert_eq!(place.start, self.sent, "it stands at the front");
-        let len = usize::try_from(place.end - place.start).unwrap_or(usize::MAX);
+    pub fn take_back(&mut self, range: Range<u64>) {
+        debug_assert_eq!(range.start, self.sent, "it stands at the front");
+        let len = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
         self.bytes.consume(len.min(self.bytes.len()));
         if self.bytes.is_empty() {
             self.stalled_since = None;
@@ -144,7 +144,7 @@ impl Outbox {
     }
 
     #[inline]
-    pub fn note_write(&mut self, sent: u64, is_sealed: bool, has_moved: bool, now: Instant) {
+    pub fn record_write(&mut self, sent: u64, is_sealed: bool, has_moved: bool, now: Instant) {
         self.sent = sent;
         self.is_sealed = is_sealed;
         self.stalled_since = match self.stalled_since {
@@ -172,7 +172,7 @@ impl Outbox {
     pub fn hold(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> Range<u64> {
         debug_assert!(!self.is_holding(), "only one transaction is held");
         let begins = self.end();
-        let mut held = Held::default();
+        let mut held = HeldTransaction::default();
         held.bytes.take_spare();
         write(held.bytes.end());
         held.multi_len = held.bytes.len();
@@ -187,7 +187,8 @@ impl Outbox {
 
     /// Whether the held requests follow the `MULTI` that ends at this place.
     pub fn holds_behind(&self, ends: u64) -> bool {
-        let follows = |held: &Held| held.multi_len == 0 && ends + held.bytes.len() as u64 == self.end();
+        let follows =
+            |held: &HeldTransaction| held.multi_len == 0 && ends + held.bytes.len() as u64 == self.end();
         self.held.as_ref().is_some_and(follows)
     }
 
@@ -216,11 +217,11 @@ impl Outbox {
 
 #[cfg(test)]
 mod tests {
-    use super::Outbox;
+    use super::CommandOutbox;
 
     #[test]
     fn nothing_can_be_queued_behind_a_command_that_was_cut_in_the_middle() {
-        let mut outbox = Outbox::default();
+        let mut outbox = CommandOutbox::default();
         assert_eq!(outbox.queue(|out| out.extend(b"half of a comm")), 0..14);
         outbox.drop_requests();
         assert_eq!(outbox.queue(|out| out.extend(b"and the next one")), 0..0);
@@ -229,7 +230,7 @@ mod tests {
 
     #[test]
     fn what_waits_still_goes_after_the_last_request() {
-        let mut outbox = Outbox::default();
+        let mut outbox = CommandOutbox::default();
         outbox.queue(|out| out.extend(b"one"));
         outbox.end_requests();
         outbox.queue(|out| out.extend(b"two"));

@@ -7,46 +7,46 @@
 use std::iter::once;
 use std::ops::Range;
 
-use super::command::{Purpose, Request};
-use super::context::{Context, Event};
-use super::input::Words;
+use super::command::{AdmissionRequest, ServerPurpose};
+use super::context::{MachineContext, MachineEvent};
+use super::flight::MachineFlight;
+use super::input::ReceivedWords;
 use super::judge::is_timed;
 use super::pending::{PendingReplies, ReplyKind};
-use super::permit::Permit;
-use super::profile::{Profile, ReplyMode};
-use super::resource::Resource;
+use super::profile::{ClientProfile, ReplyMode};
+use super::resource::CommandResource;
 use super::send::unusual_fencing;
-use super::server::{Link, Mode, RecordStage};
-use super::used::Used;
-use super::{Config, Machine};
-use crate::decide::rules::redis::{Act, Key, Notes, Precedent, Table};
-use crate::decide::rules::verdict::{Claims, Merged, Verdict};
-use crate::protocols::redis::classify::Kind;
+use super::server::{RecordStage, ServerConnKind, ServerConnMode};
+use super::used::UsedResources;
+use super::{MachineConfig, RedisMachine};
+use crate::decide::rules::redis::{CachedClaim, CommandKey, CommandTable, RedisRuleInput, RedisScratch};
+use crate::decide::rules::verdict::{MergedClaim, RequestClaims, Verdict};
+use crate::protocols::redis::classify::CommandEffect;
 use crate::protocols::redis::command::{ConnectionCommand, may_block};
-use crate::protocols::redis::keys::Keys;
-use crate::wire::resp::Read;
+use crate::protocols::redis::keys::CommandKeys;
+use crate::wire::resp::CommandStatus;
 
 /// The usual commands that have come together. The caller of each method has to put the request of an admitted command
 /// at `place` into the outbox.
-struct Batch<'b, C: Context> {
+struct FastPathBatch<'b, C: MachineContext> {
     context: &'b mut C,
-    config: &'b Config<'b>,
-    profile: &'b Profile,
+    config: &'b MachineConfig<'b>,
+    profile: &'b ClientProfile,
     pending: &'b mut PendingReplies<C::Flight>,
-    used: &'b mut Used,
-    /// See [`Machine::write_limit`]. It is 0 until the session is recorded.
+    used: &'b mut UsedResources,
+    /// See [`RedisMachine::write_limit`]. It is 0 until the session is recorded.
     write_limit: u64,
     /// The rule of the last commands with one claim, and whether they had a token.
     last: (usize, bool),
     /// How many of them are not counted yet.
     uncounted: u64,
     /// The flight of the last command of this batch, if the next one may share it.
-    shared: Option<Shared>,
+    shared: Option<SharedFlightKind>,
 }
 
 /// A flight that the commands of a run can share.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Shared {
+enum SharedFlightKind {
     /// They need no token.
     Free { is_timed: bool },
     /// Each was admitted by itself, and can't become stale.
@@ -55,26 +55,31 @@ enum Shared {
     Write,
 }
 
-impl<C: Context> Machine<'_, C> {
+impl<C: MachineContext> RedisMachine<'_, C> {
     /// Whether the connection is in a state that no stage has to look at.
     #[inline]
     fn is_usual(&self) -> bool {
-        self.server.link == Link::Open
-            && self.server.is_ready_for(Purpose::Other, self.profile.is_holder)
-            && !matches!(self.server.mode, Mode::Monitor | Mode::Replica)
-            && !(self.profile.is_stranger() || self.profile.is_reader())
+        self.server.conn_kind == ServerConnKind::Open
+            && self
+                .server
+                .is_ready_for(ServerPurpose::Other, self.profile.is_holder)
+            && !matches!(
+                self.server.mode,
+                ServerConnMode::Monitor | ServerConnMode::Replica
+            )
+            && !(self.profile.needs_login() || self.profile.is_reader())
             && self.profile.transaction.is_none()
             && self.profile.replies == ReplyMode::On
             && self.input.number >= self.ahead_until
     }
 
-    /// Queues the next usual commands. False: there was none, and nothing has changed. [`Machine::may_take`] must be true.
+    /// Queues the next usual commands. False: there was none, and nothing has changed. [`RedisMachine::may_take`] must be true.
     #[inline(never)]
     pub fn take_usual_commands(&mut self) -> bool {
         let Some(table) = self.server.table.as_deref().filter(|_| self.is_usual()) else {
             return false;
         };
-        let mut batch = Batch {
+        let mut batch = FastPathBatch {
             write_limit: match self.server.record {
                 RecordStage::Done => self.write_limit(),
                 _ => 0,
@@ -105,27 +110,30 @@ impl<C: Context> Machine<'_, C> {
         let mut at = 0;
         while at < room && !batch.pending.is_full() {
             let rest = &bytes[at..];
-            let place = |len: usize| begins + at as u64..begins + (at + len) as u64;
-            let len = if let Some((len, (entry, usual), second)) = parser.glance(rest, &mut with_one_key) {
-                let key = Key {
-                    name: second,
-                    write: usual.write && usual.changes,
+            let range = |len: usize| begins + at as u64..begins + (at + len) as u64;
+            let len =
+                if let Some((len, (entry, usual), second)) = parser.peek_command(rest, &mut with_one_key) {
+                    let key = CommandKey {
+                        name: second,
+                        write: usual.write && usual.changes,
+                    };
+                    let act = self.config.act(
+                        &entry.name,
+                        CommandEffect::with_keys(usual.write),
+                        &self.profile.identity,
+                    );
+                    let precedent = &mut self.precedents[usize::from(usual.write)];
+                    let taken = batch.take_one_key(&act, key, precedent, &mut self.scratch, range(len));
+                    taken.map(|()| len)
+                } else if let Ok(CommandStatus::Command(len)) = parser.read(rest)
+                    && !parser.is_line()
+                {
+                    let words = parser.words(rest).collect();
+                    let taken = batch.take_words(table, &words, &mut self.scratch, range(len));
+                    taken.map(|()| len)
+                } else {
+                    None
                 };
-                let act = self
-                    .config
-                    .act(&entry.name, Kind::with_keys(usual.write), &self.profile.identity);
-                let precedent = &mut self.precedents[usize::from(usual.write)];
-                let taken = batch.take_one_key(&act, key, precedent, &mut self.notes, place(len));
-                taken.map(|()| len)
-            } else if let Ok(Read::Command(len)) = parser.read(rest)
-                && !parser.is_line()
-            {
-                let words = parser.words(rest).collect();
-                let taken = batch.take_words(table, &words, &mut self.notes, place(len));
-                taken.map(|()| len)
-            } else {
-                None
-            };
             let Some(len) = len else { break };
             at += len;
         }
@@ -137,30 +145,30 @@ impl<C: Context> Machine<'_, C> {
     }
 }
 
-impl<C: Context> Batch<'_, C> {
+impl<C: MachineContext> FastPathBatch<'_, C> {
     /// Takes a command with one key. If the precedent holds for it, the rules only have to find its resource.
     #[inline(always)]
     fn take_one_key(
         &mut self,
-        act: &Act<'_>,
-        key: Key<'_>,
-        precedent: &mut Option<Precedent>,
-        notes: &mut Notes,
-        place: Range<u64>,
+        act: &RedisRuleInput<'_>,
+        key: CommandKey<'_>,
+        precedent: &mut Option<CachedClaim>,
+        scratch: &mut RedisScratch,
+        range: Range<u64>,
     ) -> Option<()> {
         let rules = self.config.rules;
         if let Some(precedent) = precedent
-            && let Some(claim) = rules.claim_like(precedent, act, key, notes)
+            && let Some(claim) = rules.reuse_claim(precedent, act, key, scratch)
         {
-            return self.admit_one(claim, act.write, place);
+            return self.admit_one(claim, act.write, range);
         }
-        self.take(act, once(key), notes, place)?;
+        self.take(act, once(key), scratch, range)?;
         // A command with a precedent is not reported, and not checked against the limit.
-        let claims = &notes.claims;
+        let claims = &scratch.claims;
         let is_reported =
             !claims.is_only_enforced() || claims.is_uncompared() && act.identity.carries_token();
         if !is_reported && (!act.write || self.write_limit == u64::MAX) {
-            *precedent = rules.precedent(act, claims);
+            *precedent = rules.cacheable_claim(act, claims);
         }
         Some(())
     }
@@ -168,99 +176,105 @@ impl<C: Context> Batch<'_, C> {
     #[inline(never)]
     fn take_words(
         &mut self,
-        table: &Table,
-        words: &Words<'_>,
-        notes: &mut Notes,
-        place: Range<u64>,
+        table: &CommandTable,
+        words: &ReceivedWords<'_>,
+        scratch: &mut RedisScratch,
+        range: Range<u64>,
     ) -> Option<()> {
         let entry = table.find(words[0], words.get(1).copied())?;
         if ConnectionCommand::read(words).is_some() || may_block(&entry.name, entry.flags.blocking, words) {
             return None;
         }
-        let keys = Keys::told_by(entry, words).filter(|keys| !keys.is_empty())?;
+        let keys = CommandKeys::from_table(entry, words).filter(|keys| !keys.is_empty())?;
         let write = entry.writes();
-        let act = self
-            .config
-            .act(&entry.name, Kind::with_keys(write), &self.profile.identity);
-        self.take(&act, keys.of(words, write), notes, place)
+        let act = self.config.act(
+            &entry.name,
+            CommandEffect::with_keys(write),
+            &self.profile.identity,
+        );
+        self.take(&act, keys.of(words, write), scratch, range)
     }
 
     /// Judges a command, admits it, and reports it.
     #[inline]
     fn take<'k>(
         &mut self,
-        act: &Act<'_>,
-        keys: impl Iterator<Item = Key<'k>> + Clone,
-        notes: &mut Notes,
-        place: Range<u64>,
+        act: &RedisRuleInput<'_>,
+        keys: impl Iterator<Item = CommandKey<'k>> + Clone,
+        scratch: &mut RedisScratch,
+        range: Range<u64>,
     ) -> Option<()> {
-        self.config.rules.extract(act, keys.clone(), notes);
-        self.admit(&notes.claims, act.write, place)?;
+        self.config.rules.extract(act, keys.clone(), scratch);
+        self.admit(&scratch.claims, act.write, range)?;
         self.context
-            .report_command(act, keys, &notes.claims, self.profile, true);
+            .report_command(act, keys, &scratch.claims, self.profile, true);
         Some(())
     }
 
-    fn admit(&mut self, claims: &Claims, write: bool, place: Range<u64>) -> Option<()> {
+    fn admit(&mut self, claims: &RequestClaims, write: bool, range: Range<u64>) -> Option<()> {
         if self.profile.wants_fencing && unusual_fencing(claims, write).is_some() {
             return None;
         }
         match claims.verdict() {
             Verdict::Refuse(_) => return None,
-            Verdict::Pass | Verdict::Observe => self.add_free(is_timed(claims, write), place),
-            Verdict::Compare if write && place.end > self.write_limit => return None,
+            Verdict::Pass | Verdict::Observe => self.add_free(is_timed(claims, write), range),
+            Verdict::Compare if write && range.end > self.write_limit => return None,
             Verdict::Compare if claims.all().len() == 1 && !claims.is_observed() => {
-                return self.admit_one(claims.get(0)?, write, place);
+                return self.admit_one(claims.get(0)?, write, range);
             }
             Verdict::Compare => {
-                let Request { resources, .. } = Request::of(claims, write);
+                let AdmissionRequest { resources, .. } = AdmissionRequest::of(claims, write);
                 let flight = self.context.admit(&resources, write)?;
-                self.context.report(Event::Admitted {
+                self.context.report(MachineEvent::Admitted {
                     resources: &resources,
                     number: None,
                     has_raised: false,
                 });
-                let reply = self.pending.push(ReplyKind::Plain, place);
+                let reply = self.pending.push(ReplyKind::Plain, range);
                 reply.flight = flight;
                 reply.resources = resources;
                 self.shared = None;
             }
         }
-        self.used.note_all(claims, &self.profile.identity);
+        self.used.record_all(claims, &self.profile.identity);
         Some(())
     }
 
     #[inline]
-    fn add_free(&mut self, is_timed: bool, place: Range<u64>) {
-        let shared = Shared::Free { is_timed };
+    fn add_free(&mut self, is_timed: bool, range: Range<u64>) {
+        let shared = SharedFlightKind::Free { is_timed };
         if self.shared == Some(shared) {
-            return self.pending.extend_last(len_of(&place));
+            return self.pending.extend_last(len_of(&range));
         }
-        self.pending.push(ReplyKind::Plain, place).is_timed = is_timed;
+        self.pending.push(ReplyKind::Plain, range).is_timed = is_timed;
         self.shared = Some(shared);
     }
 
     /// Admits a command with one claim.
     #[inline(always)]
-    fn admit_one(&mut self, claim: Merged<'_>, write: bool, place: Range<u64>) -> Option<()> {
+    fn admit_one(&mut self, claim: MergedClaim<'_>, write: bool, range: Range<u64>) -> Option<()> {
         // In a pipeline the command before often has the same resource.
         let last = self.pending.last().map(|last| &last.resources[..]);
         let is_alike = matches!(last, Some([one]) if one.is(&claim));
         if !is_alike {
-            self.used.note(&claim, &self.profile.identity);
+            self.used.record(&claim, &self.profile.identity);
         }
-        let shared = if write { Shared::Write } else { Shared::Read };
+        let shared = if write {
+            SharedFlightKind::Write
+        } else {
+            SharedFlightKind::Read
+        };
         let counted = (claim.rule, claim.token.is_some());
         if self.shared == Some(shared) && (!write || is_alike && self.pending.takes_runs_of_writes()) {
             // A write is compared when its run is sent.
             (write
                 || self
                     .context
-                    .admit_into(&mut Permit::unfenced(), claim, false, None))
+                    .admit_into(&mut MachineFlight::unfenced(), claim, false, None))
             .then_some(())?;
-            self.pending.extend_last(len_of(&place));
+            self.pending.extend_last(len_of(&range));
         } else {
-            self.push_one(&claim, write, is_alike, place)?;
+            self.push_one(&claim, write, is_alike, range)?;
             self.shared = Some(shared);
         }
         if self.last != counted {
@@ -273,16 +287,22 @@ impl<C: Context> Batch<'_, C> {
 
     /// Gives a command with one claim a flight of its own.
     #[inline(always)]
-    fn push_one(&mut self, claim: &Merged<'_>, write: bool, is_alike: bool, place: Range<u64>) -> Option<()> {
+    fn push_one(
+        &mut self,
+        claim: &MergedClaim<'_>,
+        write: bool,
+        is_alike: bool,
+        range: Range<u64>,
+    ) -> Option<()> {
         let context = &mut *self.context;
         let reply = self.pending.push_if(
-            place,
+            range,
             #[inline(always)]
             |flight, before| context.admit_into(flight, *claim, write, before.filter(|_| is_alike)),
         )?;
         // A read that was admitted can't be refused later, so its resource is not needed any more.
         if write {
-            Resource::put(claim, &mut reply.resources);
+            CommandResource::put(claim, &mut reply.resources);
         }
         Some(())
     }
@@ -290,7 +310,7 @@ impl<C: Context> Batch<'_, C> {
     fn count(&mut self) {
         let (rule, has_token) = self.last;
         if let count @ 1.. = std::mem::take(&mut self.uncounted) {
-            self.context.report(Event::AdmittedUsual {
+            self.context.report(MachineEvent::AdmittedUsual {
                 rule,
                 has_token,
                 count,
@@ -300,6 +320,6 @@ impl<C: Context> Batch<'_, C> {
 }
 
 /// The input holds far less than 4 GiB.
-fn len_of(place: &Range<u64>) -> u32 {
-    (place.end - place.start) as u32
+fn len_of(range: &Range<u64>) -> u32 {
+    (range.end - range.start) as u32
 }

@@ -1,17 +1,17 @@
 //! What a client has set for its connection: its token, whether it wants replies, and its transaction.
 
-use super::pending::{Exposure, ReplyKind};
-use crate::decide::rules::redis::{Identity, Place};
-use crate::decide::rules::verdict::{Claims, Objection};
-use crate::observe::statement::Stated;
-use crate::protocols::redis::credentials::LoggedIn;
+use super::pending::{ReloadExposure, ReplyKind};
+use crate::decide::rules::redis::{ConnectionTokens, FencePosition};
+use crate::decide::rules::verdict::{RequestClaims, RuleObjection};
+use crate::observe::statement::RawStatement;
+use crate::protocols::redis::credentials::CheckedRedisLogin;
 
 /// The client's settings. Those that the server has to accept are noted after its reply.
 #[derive(Debug, Default)]
-pub(crate) struct Profile {
-    pub(super) login: Login,
+pub(crate) struct ClientProfile {
+    pub(super) login: ClientLoginState,
     /// The tokens that the connection presents.
-    pub identity: Identity,
+    pub identity: ConnectionTokens,
     /// It has presented a token at some time. Then it may use the connections that are reserved for fenced
     /// writes.
     pub is_holder: bool,
@@ -19,18 +19,18 @@ pub(crate) struct Profile {
     pub(super) wants_fencing: bool,
     /// It has sent `FENCE REPORT OUTAGES`.
     pub(super) wants_outages: bool,
-    pub transaction: Option<Transaction>,
+    pub transaction: Option<MultiTransaction>,
     pub(super) replies: ReplyMode,
 }
 
 /// The client's login at the gate.
 #[derive(Debug, Default)]
-pub(super) enum Login {
+pub(super) enum ClientLoginState {
     /// The listener has no `clients`.
     #[default]
     NotNeeded,
     Missing,
-    Accepted(LoggedIn),
+    Accepted(CheckedRedisLogin),
 }
 
 /// `CLIENT REPLY`.
@@ -44,17 +44,17 @@ pub(super) enum ReplyMode {
 
 /// The commands between `MULTI` and `EXEC`.
 #[derive(Debug, Default)]
-pub(crate) struct Transaction {
-    stage: TransactionStage,
+pub(crate) struct MultiTransaction {
+    stage: MultiStage,
     /// It has sent `FENCE ENFORCED`, so no rule that only observes may take one of its commands.
     pub(super) needs_enforcing: bool,
     /// The claims of the commands, each with the token that the connection had then.
-    pub(super) claims: Claims,
+    pub(super) claims: RequestClaims,
     /// How much memory the claims need.
     pub(super) held: usize,
     /// One of the commands with claims may change something.
     pub(super) write: bool,
-    pub(super) exposure: Exposure,
+    pub(super) exposure: ReloadExposure,
     /// One of the commands could block if it stood outside a transaction.
     pub(super) may_block: bool,
     pub(super) is_timed: bool,
@@ -65,7 +65,7 @@ pub(crate) struct Transaction {
 }
 
 #[derive(Debug, Default)]
-enum TransactionStage {
+enum MultiStage {
     #[default]
     Open,
     /// A command has failed, so the transaction must not be executed.
@@ -80,28 +80,28 @@ const FENCES_MAX: usize = 100_000;
 /// About the memory for a claim, without its name.
 const CLAIM_BYTES: usize = 128;
 
-impl Profile {
+impl ClientProfile {
     /// `RESET`.
     pub fn reset(&mut self) {
-        *self = Profile {
+        *self = ClientProfile {
             is_holder: self.is_holder,
             login: match self.login {
-                Login::NotNeeded => Login::NotNeeded,
-                Login::Missing | Login::Accepted(_) => Login::Missing,
+                ClientLoginState::NotNeeded => ClientLoginState::NotNeeded,
+                ClientLoginState::Missing | ClientLoginState::Accepted(_) => ClientLoginState::Missing,
             },
-            ..Profile::default()
+            ..ClientProfile::default()
         };
     }
 
     /// Who the client says it is.
-    pub fn stated(&self) -> Stated {
+    pub fn stated(&self) -> RawStatement {
         self.stated_with(&self.identity)
     }
 
     /// The same for the tokens that it will have later.
-    pub fn stated_with(&self, identity: &Identity) -> Stated {
-        let mut stated = Stated::of(identity.holder(), identity.lock());
-        if let Login::Accepted(login) = &self.login {
+    pub fn stated_with(&self, identity: &ConnectionTokens) -> RawStatement {
+        let mut stated = RawStatement::of(identity.holder(), identity.lock());
+        if let ClientLoginState::Accepted(login) = &self.login {
             stated.set_login(&login.client.name);
         }
         stated
@@ -109,13 +109,13 @@ impl Profile {
 
     #[inline]
     pub fn is_reader(&self) -> bool {
-        matches!(&self.login, Login::Accepted(login) if login.client.is_read_only)
+        matches!(&self.login, ClientLoginState::Accepted(login) if login.client.is_read_only)
     }
 
     /// Whether the connection has yet to log in at the gate.
     #[inline]
-    pub fn is_stranger(&self) -> bool {
-        matches!(self.login, Login::Missing)
+    pub fn needs_login(&self) -> bool {
+        matches!(self.login, ClientLoginState::Missing)
     }
 
     /// Our libraries send `FENCE ENFORCED`. Only a refusal tells them that the transaction has not run.
@@ -157,26 +157,26 @@ impl Profile {
     }
 }
 
-impl Transaction {
+impl MultiTransaction {
     pub fn abort(&mut self) {
-        if matches!(self.stage, TransactionStage::Open) {
-            self.stage = TransactionStage::Aborted;
+        if matches!(self.stage, MultiStage::Open) {
+            self.stage = MultiStage::Aborted;
         }
     }
 
     /// The gate has answered a command with this error.
     pub fn refuse(&mut self, error: &[u8]) {
-        if !matches!(self.stage, TransactionStage::Refused(_)) {
-            self.stage = TransactionStage::Refused(error.into());
+        if !matches!(self.stage, MultiStage::Refused(_)) {
+            self.stage = MultiStage::Refused(error.into());
         }
     }
 
     /// The answer to `EXEC`, if the transaction is aborted.
     pub fn abort_error(&self) -> Option<Vec<u8>> {
         match &self.stage {
-            TransactionStage::Open => None,
-            TransactionStage::Aborted => Some(Transaction::aborted_by(b"")),
-            TransactionStage::Refused(refusal) => Some(Transaction::aborted_by(refusal)),
+            MultiStage::Open => None,
+            MultiStage::Aborted => Some(MultiTransaction::aborted_by(b"")),
+            MultiStage::Refused(refusal) => Some(MultiTransaction::aborted_by(refusal)),
         }
     }
 
@@ -190,7 +190,7 @@ impl Transaction {
     }
 
     /// A command goes to the server, which queues it.
-    pub fn note_command(&mut self) {
+    pub fn record_command(&mut self) {
         self.has_commands = true;
     }
 
@@ -201,11 +201,11 @@ impl Transaction {
     }
 
     /// Where a `FENCE` stands that comes now.
-    pub fn place(&self) -> Place {
+    pub fn place(&self) -> FencePosition {
         if self.has_commands {
-            Place::Later
+            FencePosition::Later
         } else {
-            Place::First
+            FencePosition::First
         }
     }
 
@@ -213,7 +213,7 @@ impl Transaction {
     ///
     /// # Errors
     /// The transaction has become too large, so the command must be refused.
-    pub fn add(&mut self, claims: &Claims, write: bool) -> Result<(), Objection> {
+    pub fn add(&mut self, claims: &RequestClaims, write: bool) -> Result<(), RuleObjection> {
         self.write |= write && claims.enforced().next().is_some();
         let known = self.claims.all().len();
         let added = self.claims.absorb(claims);
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn a_skipped_reply_is_one_reply() {
-        let mut profile = Profile::default();
+        let mut profile = ClientProfile::default();
         profile.skip_next_reply();
         assert!(profile.mutes(&ReplyKind::Plain));
         assert!(!profile.mutes(&ReplyKind::Plain));
@@ -245,10 +245,10 @@ mod tests {
 
     #[test]
     fn a_reset_ends_the_transaction_and_takes_the_token() {
-        let mut profile = Profile {
+        let mut profile = ClientProfile {
             is_holder: true,
-            transaction: Some(Transaction::default()),
-            ..Profile::default()
+            transaction: Some(MultiTransaction::default()),
+            ..ClientProfile::default()
         };
         profile.replies = ReplyMode::Off;
         assert!(!profile.mutes(&ReplyKind::Reset), "its own reply comes");

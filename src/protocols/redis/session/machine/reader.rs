@@ -1,28 +1,28 @@
 //! Reads the server's bytes: where each reply ends, and who gets it.
 
-use super::elements::OwnElements;
+use super::exec_reply::ExecReplyEditor;
 use super::pending::{PendingReply, ReplyKind};
-use super::server::{Mode, Server};
-use crate::base::Buf;
+use super::server::{ServerConnMode, ServerConnState};
+use crate::base::ByteBuf;
 use crate::protocols::redis::command::SubscriptionKind;
-use crate::wire::resp::addresses::{Awaited, Extractor, Piece};
-use crate::wire::resp::{Frame, ProtocolError, Replies};
+use crate::wire::resp::addresses::{AddressExtractor, AwaitedReply, ReplyPiece};
+use crate::wire::resp::{ReplyParser, ReplySummary, RespError};
 
 #[derive(Debug, Default)]
 pub(super) struct ReplyReader {
-    parser: Replies,
-    extractor: Extractor,
+    parser: ReplyParser,
+    extractor: AddressExtractor,
     /// The recipient of the reply that is being read.
-    recipient: Option<Recipient>,
+    recipient: Option<ReplyRecipient>,
     /// For the transaction whose replies come now.
-    pub own_elements: OwnElements,
-    /// The replies to [`ReplyKind::Question`] that were not taken yet.
-    pub answers: Vec<Vec<u8>>,
+    pub exec_editor: ExecReplyEditor,
+    /// The replies to [`ReplyKind::OwnQuery`] that were not taken yet.
+    pub query_replies: Vec<Vec<u8>>,
 }
 
 /// Where bytes from the server go.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Recipient {
+enum ReplyRecipient {
     /// To the client. They are no reply to a command.
     Unasked,
     /// To the client.
@@ -33,15 +33,15 @@ enum Recipient {
 
 /// The result of [`ReplyReader::next_reply`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Reply {
+pub(super) enum ReplyProgress {
     /// Not enough has come.
     None,
     /// A piece of a reply.
     Part,
     /// A reply to the first pending command has come whole.
-    Whole(Frame),
+    Whole(ReplySummary),
     /// A message or a confirmation has come whole.
-    Unasked(Frame),
+    Unasked(ReplySummary),
     /// From here on the server sends its writes, and no replies. So the first pending command has its answer.
     Replication,
 }
@@ -50,7 +50,7 @@ pub(super) enum Reply {
 pub const UNBLOCKED: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
 
 /// The rest of a longer answer to the gate's question is dropped, so the answer can't be read.
-const ANSWER_BYTES_MAX: usize = 64 * 1024;
+const QUERY_REPLY_BYTES_MAX: usize = 64 * 1024;
 
 impl ReplyReader {
     /// Takes the next piece of a reply from `inbox`, which is not empty. `first` is the first pending reply.
@@ -59,58 +59,60 @@ impl ReplyReader {
     /// The bytes are not RESP, or not a reply to anything. The connection can't be used any more.
     pub fn next_reply<F>(
         &mut self,
-        inbox: &mut Buf,
-        server: &Server,
+        inbox: &mut ByteBuf,
+        server: &ServerConnState,
         first: Option<&PendingReply<F>>,
-        give: &mut impl FnMut(Piece<'_>),
-    ) -> Result<Reply, ProtocolError> {
+        give: &mut impl FnMut(ReplyPiece<'_>),
+    ) -> Result<ReplyProgress, RespError> {
         let bytes = inbox.filled();
-        if server.mode == Mode::Replica {
-            give(Piece::Plain(bytes));
+        if server.mode == ServerConnMode::Replica {
+            give(ReplyPiece::Plain(bytes));
             inbox.clear();
-            return Ok(Reply::Part);
+            return Ok(ReplyProgress::Part);
         }
         let kind = first.map(|first| &first.kind);
         let recipient = match self.recipient {
             Some(recipient) => recipient,
             // Replication begins at once, with any reply that is not an error.
             None if bytes[0] != b'-' && matches!(kind, Some(ReplyKind::Sync)) => {
-                return Ok(Reply::Replication);
+                return Ok(ReplyProgress::Replication);
             }
             None => match recipient(server, first, bytes)? {
                 Some(recipient) => recipient,
-                None => return Ok(Reply::None),
+                None => return Ok(ReplyProgress::None),
             },
         };
-        let asked = kind.filter(|_| recipient != Recipient::Unasked);
-        let awaited = asked.map_or(Awaited::Other, ReplyKind::awaited);
-        let elements = &mut self.own_elements;
+        let asked = kind.filter(|_| recipient != ReplyRecipient::Unasked);
+        let awaited = asked.map_or(AwaitedReply::Other, ReplyKind::awaited);
+        let elements = &mut self.exec_editor;
         let (taken, ended) = self
             .extractor
             .read(&mut self.parser, bytes, awaited, |piece| match kind {
-                _ if recipient == Recipient::Nobody => {}
+                _ if recipient == ReplyRecipient::Nobody => {}
                 Some(ReplyKind::Exec) => elements.pass_piece(piece, give),
                 _ => give(piece),
             })?;
-        if matches!(asked, Some(ReplyKind::Question)) {
-            self.keep_answer(&bytes[..taken]);
+        if matches!(asked, Some(ReplyKind::OwnQuery)) {
+            self.keep_query_reply(&bytes[..taken]);
         }
         inbox.consume(taken);
         self.recipient = Some(recipient).filter(|_| !ended);
         Ok(match (ended, recipient) {
-            (false, _) => Reply::Part,
-            (true, Recipient::Unasked) => Reply::Unasked(self.parser.frame().clone()),
-            (true, Recipient::Client | Recipient::Nobody) => Reply::Whole(self.parser.frame().clone()),
+            (false, _) => ReplyProgress::Part,
+            (true, ReplyRecipient::Unasked) => ReplyProgress::Unasked(self.parser.frame().clone()),
+            (true, ReplyRecipient::Client | ReplyRecipient::Nobody) => {
+                ReplyProgress::Whole(self.parser.frame().clone())
+            }
         })
     }
 
-    fn keep_answer(&mut self, bytes: &[u8]) {
+    fn keep_query_reply(&mut self, bytes: &[u8]) {
         if self.recipient.is_none() {
-            self.answers.push(Vec::new());
+            self.query_replies.push(Vec::new());
         }
-        let answer = self.answers.last_mut();
-        if let Some(answer) = answer.filter(|answer| answer.len() < ANSWER_BYTES_MAX) {
-            answer.extend_from_slice(bytes);
+        let own_reply = self.query_replies.last_mut();
+        if let Some(own_reply) = own_reply.filter(|own_reply| own_reply.len() < QUERY_REPLY_BYTES_MAX) {
+            own_reply.extend_from_slice(bytes);
         }
     }
 
@@ -123,53 +125,53 @@ impl ReplyReader {
 
 /// The recipient of the reply that starts with these bytes. `None` if more bytes are needed to tell.
 fn recipient<F>(
-    server: &Server,
+    server: &ServerConnState,
     first: Option<&PendingReply<F>>,
     bytes: &[u8],
-) -> Result<Option<Recipient>, ProtocolError> {
-    if server.mode == Mode::Monitor {
+) -> Result<Option<ReplyRecipient>, RespError> {
+    if server.mode == ServerConnMode::Monitor {
         // A report about a command starts with a time.
         return Ok(match bytes {
             [_] => None,
-            [b'+', b'0'..=b'9', ..] => Some(Recipient::Unasked),
-            _ => Some(Recipient::Client),
+            [b'+', b'0'..=b'9', ..] => Some(ReplyRecipient::Unasked),
+            _ => Some(ReplyRecipient::Client),
         });
     }
     if bytes[0] == b'>' {
-        return Ok(Some(Recipient::Unasked));
+        return Ok(Some(ReplyRecipient::Unasked));
     }
     let listens = server.sends_unasked() || first.is_some_and(|first| first.kind.is_subscription());
     if bytes[0] == b'*' && listens && !server.is_resp3 {
         match is_of_a_subscription(bytes) {
-            Some(true) => return Ok(Some(Recipient::Unasked)),
+            Some(true) => return Ok(Some(ReplyRecipient::Unasked)),
             Some(false) => {}
             None => return Ok(None),
         }
     }
     let first = first.filter(|first| first.kind.is_the_servers());
-    let first = first.ok_or(ProtocolError::Unasked)?;
+    let first = first.ok_or(RespError::Unasked)?;
     let is_error = matches!(bytes[0], b'-' | b'!');
     if is_error && let Some(blocked) = first.kind.blocked() {
         if blocked.unblocked_error().is_some() || bytes.starts_with(UNBLOCKED) {
-            return Ok(Some(Recipient::Nobody));
+            return Ok(Some(ReplyRecipient::Nobody));
         }
         if UNBLOCKED.starts_with(bytes) {
             return Ok(None);
         }
     }
     Ok(Some(match first.is_for_client(is_error) {
-        true => Recipient::Client,
-        false => Recipient::Nobody,
+        true => ReplyRecipient::Client,
+        false => ReplyRecipient::Nobody,
     }))
 }
 
 /// The first word of a message or a confirmation ends within so many bytes.
-const LOOKED_AT_MAX: usize = 64;
+const PEEK_BYTES_MAX: usize = 64;
 
 /// Whether an array is a message or a confirmation; `None` if its first word has not come.
 fn is_of_a_subscription(bytes: &[u8]) -> Option<bool> {
     // The first three lines are enough, and they are short.
-    let bytes = &bytes[..bytes.len().min(LOOKED_AT_MAX)];
+    let bytes = &bytes[..bytes.len().min(PEEK_BYTES_MAX)];
     let mut lines = bytes.split(|byte| *byte == b'\n');
     let (_array, text, word) = (lines.next()?, lines.next(), lines.next());
     let whole = bytes.iter().filter(|byte| **byte == b'\n').count();
@@ -184,7 +186,7 @@ fn is_of_a_subscription(bytes: &[u8]) -> Option<bool> {
             matches!(word, b"message" | b"pmessage" | b"smessage") || SubscriptionKind::of(word).is_some()
         })),
         // The first word is longer than any of these.
-        _ if bytes.len() == LOOKED_AT_MAX => Some(false),
+        _ if bytes.len() == PEEK_BYTES_MAX => Some(false),
         _ => None,
     }
 }
@@ -199,28 +201,28 @@ mod tests {
     fn a_subscriber_tells_messages_from_replies() {
         let mut pending = PendingReplies::<Flight<'_>>::default();
         pending.push(ReplyKind::Plain, 0..10);
-        let mut state = Server::default();
+        let mut state = ServerConnState::default();
         let message = &b"*3\r\n$7\r\nmessage\r\n$1\r\na\r\n$1\r\nb\r\n"[..];
-        let of = |state: &Server, bytes: &[u8]| recipient(state, pending.first(), bytes).unwrap();
+        let of = |state: &ServerConnState, bytes: &[u8]| recipient(state, pending.first(), bytes).unwrap();
         assert_eq!(
             of(&state, message),
-            Some(Recipient::Client),
+            Some(ReplyRecipient::Client),
             "nobody has subscribed"
         );
-        state.note_confirmation(SubscriptionKind::Subscribe, 1);
-        assert_eq!(of(&state, message), Some(Recipient::Unasked));
+        state.record_confirmation(SubscriptionKind::Subscribe, 1);
+        assert_eq!(of(&state, message), Some(ReplyRecipient::Unasked));
         assert_eq!(of(&state, &message[..12]), None);
-        assert_eq!(of(&state, b"*0\r\n"), Some(Recipient::Client));
-        assert_eq!(of(&state, b"*1\r\n$5\r\nother\r\n"), Some(Recipient::Client));
-        assert_eq!(of(&state, b"+OK\r\n"), Some(Recipient::Client));
+        assert_eq!(of(&state, b"*0\r\n"), Some(ReplyRecipient::Client));
+        assert_eq!(of(&state, b"*1\r\n$5\r\nother\r\n"), Some(ReplyRecipient::Client));
+        assert_eq!(of(&state, b"+OK\r\n"), Some(ReplyRecipient::Client));
         state.is_resp3 = true;
-        assert_eq!(of(&state, message), Some(Recipient::Client));
-        assert_eq!(of(&state, b">"), Some(Recipient::Unasked));
+        assert_eq!(of(&state, message), Some(ReplyRecipient::Client));
+        assert_eq!(of(&state, b">"), Some(ReplyRecipient::Unasked));
     }
 
     #[test]
     fn a_reply_that_nobody_has_asked_for_is_an_error() {
-        let recipient = recipient::<()>(&Server::default(), None, b"+OK\r\n");
-        assert!(matches!(recipient, Err(ProtocolError::Unasked)));
+        let recipient = recipient::<()>(&ServerConnState::default(), None, b"+OK\r\n");
+        assert!(matches!(recipient, Err(RespError::Unasked)));
     }
 }

@@ -4,46 +4,46 @@
 //! but workers exit at an error reply. Libraries also repeat each command that has no reply, so the client first gets
 //! the replies to all commands that the server has run.
 
-use super::command::{Command, Next, NotSent, Role};
-use super::context::{Context, Event};
-use super::input::{Disposition, Extent};
+use super::command::{CommandRole, CommandState, NotSent, StageOutcome};
+use super::context::{MachineContext, MachineEvent};
+use super::flight::MachineFlight;
+use super::input::{CommandDisposition, CommandExtent};
 use super::pending::ReplyKind;
-use super::permit::Permit;
-use super::server::Auth;
-use super::{End, Machine, Stop};
+use super::server::ServerAuthState;
+use super::{RedisMachine, RedisSessionEnd, ShutdownStage};
 use crate::base::Reason;
-use crate::decide::rules::Scope;
+use crate::decide::rules::TokenScope;
 use crate::decide::rules::redis::NEEDS_FENCE;
 use crate::gate::admission::Refusal;
-use crate::protocols::redis::error_reply::ErrorReply;
-use crate::wire::resp::{BULK_BYTES_MAX, ProtocolError, WORDS_MAX, write_error};
+use crate::protocols::redis::error_reply::RedisRefusal;
+use crate::wire::resp::{BULK_BYTES_MAX, RespError, WORDS_MAX, write_error};
 
-impl<C: Context> Machine<'_, C> {
+impl<C: MachineContext> RedisMachine<'_, C> {
     /// Decides what becomes of a command that a stage has not let through.
     #[cold]
     pub(super) fn reject(
         &mut self,
-        command: &mut Command<C::Flight>,
+        command: &mut CommandState<C::Flight>,
         words: &[&[u8]],
         not_sent: NotSent,
-    ) -> Result<Next, End> {
+    ) -> Result<StageOutcome, RedisSessionEnd> {
         // A pop that tries again must not keep its flight during the pause.
-        command.flight = Permit::unfenced();
+        command.flight = MachineFlight::unfenced();
         Ok(match not_sent {
             NotSent::End(end) => return Err(end),
-            not_sent if matches!(command.role, Role::Exec { .. }) => self.refuse_exec(not_sent),
+            not_sent if matches!(command.role, CommandRole::Exec { .. }) => self.refuse_exec(not_sent),
             NotSent::Refused(error) if let Some(retry) = self.retry_pop(command, &error) => retry,
             NotSent::Refused(error) => {
                 self.report_refused(command, words);
                 let error = self.name_cause(*error, command, words);
                 self.refuse(&error);
-                Next::Done(Disposition::Answered)
+                StageOutcome::Done(CommandDisposition::Answered)
             }
             NotSent::Error(text) => {
                 self.report_refused(command, words);
-                let mut answer = Vec::new();
-                write_error(&mut answer, &text);
-                self.answered(answer)
+                let mut own_reply = Vec::new();
+                write_error(&mut own_reply, &text);
+                self.answered(own_reply)
             }
             NotSent::AwaitsReplies => self.postpone(),
             NotSent::NeedsMore => self.await_rest(command.extent),
@@ -51,23 +51,28 @@ impl<C: Context> Machine<'_, C> {
     }
 
     /// Rules that only observe count a refused command too.
-    fn report_refused(&mut self, command: &Command<C::Flight>, words: &[&[u8]]) {
+    fn report_refused(&mut self, command: &CommandState<C::Flight>, words: &[&[u8]]) {
         if let Some((name, kind)) = command.judged() {
             let act = self.config.act(name, kind, &self.profile.identity);
             let keys = command.keys.of(words, kind.write);
             self.context
-                .report_command(&act, keys, &self.notes.claims, &self.profile, false);
+                .report_command(&act, keys, &self.scratch.claims, &self.profile, false);
         }
     }
 
     /// Adds the command and the key to its refusal.
-    fn name_cause(&self, mut error: ErrorReply, command: &Command<C::Flight>, words: &[&[u8]]) -> ErrorReply {
+    fn name_cause(
+        &self,
+        mut error: RedisRefusal,
+        command: &CommandState<C::Flight>,
+        words: &[&[u8]],
+    ) -> RedisRefusal {
         let Some((name, kind)) = command.judged() else {
             return error;
         };
         let rules = self.config.rules;
         let scope = error.rule.map(|rule| rules.former.scope(&rules.rules[rule]));
-        if error.refusal.reason == Reason::MissingToken && scope == Some(Scope::Transaction) {
+        if error.refusal.reason == Reason::MissingToken && scope == Some(TokenScope::Transaction) {
             error.refusal.detail = NEEDS_FENCE.into();
         }
         let act = self.config.act(name, kind, &self.profile.identity);
@@ -79,53 +84,53 @@ impl<C: Context> Machine<'_, C> {
     }
 
     /// Any reply tells whether the client is authenticated, so a `PING` is sent only if none is to come.
-    fn postpone(&mut self) -> Next {
+    fn postpone(&mut self) -> StageOutcome {
         if !self.pending.awaits_server() {
             self.send_own(ReplyKind::AuthProbe, &[b"PING"]);
         }
-        Next::Done(Disposition::Postponed)
+        StageOutcome::Done(CommandDisposition::Postponed)
     }
 
     /// A large command can't be decided with the part that has come.
-    fn await_rest(&mut self, extent: Extent) -> Next {
+    fn await_rest(&mut self, extent: CommandExtent) -> StageOutcome {
         let (detail, disposition) = match (self.server.auth, extent) {
-            (Auth::Unknown, _) => return self.postpone(),
-            (Auth::Accepted, Extent::Part { may_grow: true, .. }) => {
-                return Next::Done(Disposition::NeedsMore);
+            (ServerAuthState::Unknown, _) => return self.postpone(),
+            (ServerAuthState::Accepted, CommandExtent::Part { may_grow: true, .. }) => {
+                return StageOutcome::Done(CommandDisposition::NeedsMore);
             }
-            (Auth::Accepted, _) => (KEYS_COME_LATE, Disposition::Answered),
+            (ServerAuthState::Accepted, _) => (KEYS_COME_LATE, CommandDisposition::Answered),
             // A client without the password must not fill the gate's memory.
-            (Auth::Required, _) => (LARGE_BEFORE_LOGIN, Disposition::NeedsMore),
+            (ServerAuthState::Required, _) => (LARGE_BEFORE_LOGIN, CommandDisposition::NeedsMore),
         };
-        self.refuse(&ErrorReply::new(Reason::BadRequest, detail));
-        self.is_ending |= self.server.auth == Auth::Required;
-        Next::Done(disposition)
+        self.refuse(&RedisRefusal::new(Reason::BadRequest, detail));
+        self.is_ending |= self.server.auth == ServerAuthState::Required;
+        StageOutcome::Done(disposition)
     }
 
     /// The detail begins with the words of Redis. The server's own limits may be higher than the gate's.
     #[cold]
-    pub(super) fn refuse_unreadable(&mut self, error: ProtocolError) {
+    pub(super) fn refuse_unreadable(&mut self, error: RespError) {
         let hint = match error {
-            ProtocolError::Count => {
+            RespError::Count => {
                 format!("; the gate takes at most {WORDS_MAX} words, so split the command")
             }
-            ProtocolError::Length => format!("; the gate takes at most {BULK_BYTES_MAX} bytes in a word"),
-            ProtocolError::LongInline => "; send the command as an array".into(),
+            RespError::Length => format!("; the gate takes at most {BULK_BYTES_MAX} bytes in a word"),
+            RespError::LongInline => "; send the command as an array".into(),
             _ => String::new(),
         };
         self.is_ending = true;
-        self.refuse(&ErrorReply::new(
+        self.refuse(&RedisRefusal::new(
             Reason::BadRequest,
             format!("Protocol error: {error}{hint}"),
         ));
     }
 
     /// Refuses a command that no rule decides about. A listener that only observes logs the refusal, and goes on.
-    pub(super) fn object(&mut self, error: ErrorReply) -> Result<(), NotSent> {
+    pub(super) fn refuse_unless_observing(&mut self, error: RedisRefusal) -> Result<(), NotSent> {
         if !self.config.rules.former.only_observes {
             return Err(error.into());
         }
-        self.context.report(Event::Refused {
+        self.context.report(MachineEvent::Refused {
             error: &error,
             profile: &self.profile,
             is_observed: true,
@@ -134,27 +139,27 @@ impl<C: Context> Machine<'_, C> {
     }
 
     /// Answers the next command.
-    pub fn answer(&mut self, answer: Vec<u8>) {
+    pub fn answer(&mut self, own_reply: Vec<u8>) {
         if !self.has_gap {
             let muted = self.profile.mutes(&ReplyKind::Plain);
-            self.pending.push_own(answer, muted);
+            self.pending.push_own(own_reply, muted);
         }
     }
 
-    pub(super) fn answered(&mut self, answer: impl Into<Vec<u8>>) -> Next {
-        self.answer(answer.into());
-        Next::Done(Disposition::Answered)
+    pub(super) fn answered(&mut self, own_reply: impl Into<Vec<u8>>) -> StageOutcome {
+        self.answer(own_reply.into());
+        StageOutcome::Done(CommandDisposition::Answered)
     }
 
     /// Refuses the next command. That aborts a transaction.
-    pub fn refuse(&mut self, error: &ErrorReply) {
-        let Some(answer) = self.error_for(error) else {
+    pub fn refuse(&mut self, error: &RedisRefusal) {
+        let Some(own_reply) = self.error_for(error) else {
             return;
         };
         if let Some(transaction) = &mut self.profile.transaction {
-            transaction.refuse(&answer);
+            transaction.refuse(&own_reply);
         }
-        self.answer(answer);
+        self.answer(own_reply);
         // An `ASKING` before the refused command must not count for the next one.
         let asking_ends = self.server.asking_at.take().map(|at| at + ASKING_BYTES);
         if asking_ends == Some(self.outbox.end()) && self.profile.transaction.is_none() {
@@ -165,8 +170,8 @@ impl<C: Context> Machine<'_, C> {
 
     /// Reports a refusal, and gives the error for the client. `None` in an outage: then the connection ends
     /// after the earlier replies, and the caller must send neither this command nor a later one.
-    pub fn error_for(&mut self, error: &ErrorReply) -> Option<Vec<u8>> {
-        self.context.report(Event::Refused {
+    pub fn error_for(&mut self, error: &RedisRefusal) -> Option<Vec<u8>> {
+        self.context.report(MachineEvent::Refused {
             error,
             profile: &self.profile,
             is_observed: false,
@@ -180,13 +185,14 @@ impl<C: Context> Machine<'_, C> {
         None
     }
 
-    fn is_outage(&self, error: &ErrorReply) -> bool {
+    fn is_outage(&self, error: &RedisRefusal) -> bool {
         let resource = error.refusal.resource.as_deref();
         match error.refusal.reason {
             Reason::UpstreamUnreachable => !error.is_misconfigured,
             Reason::NotOwner | Reason::StoreUnavailable => true,
             Reason::Draining => {
-                self.stop != Stop::No || resource.is_some_and(|name| self.context.is_recovering(name))
+                self.stop != ShutdownStage::No
+                    || resource.is_some_and(|name| self.context.is_recovering(name))
             }
             // The client must learn that its command may still run.
             Reason::UpstreamFailed | Reason::UpstreamTimeout => false,

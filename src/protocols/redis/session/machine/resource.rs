@@ -3,25 +3,25 @@
 use smallvec::SmallVec;
 
 use crate::base::{Token, TokenFormat};
-use crate::decide::rules::Missing;
-use crate::decide::rules::verdict::{Claims, Merged, Objection};
-use crate::gate::Held;
-use crate::gate::admission::{Asks, Refusal};
-use crate::marks::keeper::{Access, Ask};
-use crate::protocols::redis::error_reply::ErrorReply;
+use crate::decide::rules::MissingTokenPolicy;
+use crate::decide::rules::verdict::{MergedClaim, RequestClaims, RuleObjection};
+use crate::gate::HeldToken;
+use crate::gate::admission::{Refusal, ResourceClaims};
+use crate::marks::keeper::{FenceClaim, ResourceAccess};
+use crate::protocols::redis::error_reply::RedisRefusal;
 
 /// The resources of one command, in the order of its flight's fences. There is nearly always one, which needs
 /// no allocation.
-pub type Resources = SmallVec<[Resource; 1]>;
+pub type CommandResources = SmallVec<[CommandResource; 1]>;
 
-/// A copy of a [`Merged`], which is valid only until the next command is judged.
+/// A copy of a [`MergedClaim`], which is valid only until the next command is judged.
 #[derive(Clone, Debug)]
-pub struct Resource {
-    name: Name,
+pub struct CommandResource {
+    name: InlineName,
     token: Option<Token>,
     max_step: Option<u64>,
     rule: u32,
-    missing: Missing,
+    missing: MissingTokenPolicy,
     format: TokenFormat,
     /// The command may change the resource.
     pub write: bool,
@@ -29,25 +29,25 @@ pub struct Resource {
 }
 
 /// A name in UTF-8. Most names are short enough to need no allocation.
-type Name = SmallVec<[u8; 48]>;
+type InlineName = SmallVec<[u8; 48]>;
 
-impl Resource {
+impl CommandResource {
     #[inline]
-    pub fn of(claim: &Merged<'_>) -> Resource {
-        Resource::named(Name::from_slice(claim.resource.as_bytes()), claim)
+    pub fn of(claim: &MergedClaim<'_>) -> CommandResource {
+        CommandResource::named(InlineName::from_slice(claim.resource.as_bytes()), claim)
     }
 
     /// Makes this claim the only resource. The name is copied to its final place, because a move right after the copy
     /// stalls the processor.
     #[inline(always)]
-    pub(super) fn put(claim: &Merged<'_>, into: &mut Resources) {
-        *into = Resources::from_buf([Resource::named(Name::new(), claim)]);
+    pub(super) fn put(claim: &MergedClaim<'_>, into: &mut CommandResources) {
+        *into = CommandResources::from_buf([CommandResource::named(InlineName::new(), claim)]);
         into[0].name.extend_from_slice(claim.resource.as_bytes());
     }
 
     #[inline(always)]
-    fn named(name: Name, claim: &Merged<'_>) -> Resource {
-        Resource {
+    fn named(name: InlineName, claim: &MergedClaim<'_>) -> CommandResource {
+        CommandResource {
             name,
             token: claim.token,
             max_step: claim.max_step,
@@ -60,8 +60,11 @@ impl Resource {
     }
 
     /// Copies of all claims that are compared with the durable marks.
-    pub fn all_of(claims: &Claims) -> Resources {
-        claims.enforced().map(|claim| Resource::of(&claim)).collect()
+    pub fn all_of(claims: &RequestClaims) -> CommandResources {
+        claims
+            .enforced()
+            .map(|claim| CommandResource::of(&claim))
+            .collect()
     }
 
     /// The index of its rule.
@@ -69,8 +72,8 @@ impl Resource {
         self.rule as usize
     }
 
-    pub fn access(&self) -> Access {
-        Access::of(self.write, self.is_own_read)
+    pub fn access(&self) -> ResourceAccess {
+        ResourceAccess::of(self.write, self.is_own_read)
     }
 
     pub fn has_token(&self) -> bool {
@@ -78,9 +81,9 @@ impl Resource {
     }
 
     /// `None` without a token.
-    pub fn held(&self) -> Option<Held<'_>> {
-        Some(Held {
-            resource: Some(self.ask().name),
+    pub fn held(&self) -> Option<HeldToken<'_>> {
+        Some(HeldToken {
+            resource: Some(self.as_claim().name),
             token: self.token?,
             format: self.format,
         })
@@ -88,18 +91,18 @@ impl Resource {
 
     /// Whether its rule lets the command pass whatever the mark is.
     pub fn needs_no_token(&self) -> bool {
-        self.token.is_none() && self.missing == Missing::Pass
+        self.token.is_none() && self.missing == MissingTokenPolicy::Pass
     }
 
     /// The question to its fence.
-    pub fn ask(&self) -> Ask<'_> {
+    pub fn as_claim(&self) -> FenceClaim<'_> {
         let name = std::str::from_utf8(&self.name).expect("it was copied from a str");
-        Ask::new(name, self.token, self.missing, self.format, self.max_step)
+        FenceClaim::new(name, self.token, self.missing, self.format, self.max_step)
     }
 
     /// Whether it presents the same to the same fence as this claim.
     #[inline]
-    pub fn is(&self, claim: &Merged<'_>) -> bool {
+    pub fn is(&self, claim: &MergedClaim<'_>) -> bool {
         // Most names differ at their ends, so comparing these first is fast.
         let (name, claimed) = (&self.name[..], claim.resource.as_bytes());
         (self.token, self.missing) == (claim.token, claim.missing)
@@ -110,24 +113,24 @@ impl Resource {
 }
 
 /// The questions to the fences of these resources.
-pub fn asks(resources: &[Resource]) -> Asks<'_> {
-    resources.iter().map(Resource::ask).collect()
+pub fn claims_of(resources: &[CommandResource]) -> ResourceClaims<'_> {
+    resources.iter().map(CommandResource::as_claim).collect()
 }
 
 /// The error for a command that was compared for these resources.
-pub fn error_reply(refusal: Refusal, resources: &[Resource]) -> ErrorReply {
+pub fn error_reply(refusal: Refusal, resources: &[CommandResource]) -> RedisRefusal {
     let resource = refusal.index.and_then(|index| resources.get(index));
-    ErrorReply {
+    RedisRefusal {
         write: resource.is_some_and(|resource| resource.write),
-        ..ErrorReply::by(resource.map(Resource::rule), refusal)
+        ..RedisRefusal::by(resource.map(CommandResource::rule), refusal)
     }
 }
 
 /// The error for a command to which the rules object.
-pub fn objected(objection: Objection, claims: &Claims, command: &str) -> ErrorReply {
-    let mut refusal = Refusal::objected(objection, claims);
+pub fn objected(objection: RuleObjection, claims: &RequestClaims, command: &str) -> RedisRefusal {
+    let mut refusal = Refusal::from_objection(objection, claims);
     if refusal.resource.is_none() {
         refusal.detail = format!("{}: {}", command.escape_debug(), refusal.detail);
     }
-    ErrorReply::by(objection.rule, refusal)
+    RedisRefusal::by(objection.rule, refusal)
 }

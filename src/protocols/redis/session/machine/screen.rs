@@ -1,67 +1,74 @@
 //! The first stage: refuses what this client may not send, whatever the rules say. It also has the logins of a listener
 //! with `clients`.
 
-use super::command::{Command, Need, Next, NotSent, Purpose, Role, Stage, Step};
-use super::context::{Context, Notice};
-use super::input::Disposition;
-use super::profile::Login;
-use super::server::{Link, Mode};
-use super::{End, Machine};
+use super::command::{
+    CommandNeed, CommandRole, CommandStage, CommandState, NotSent, ServerPurpose, StageOutcome, StageResult,
+};
+use super::context::{MachineContext, SessionNotice};
+use super::input::CommandDisposition;
+use super::profile::ClientLoginState;
+use super::server::{ServerConnKind, ServerConnMode};
+use super::{RedisMachine, RedisSessionEnd};
 use crate::base::Reason;
 use crate::gate::ONLY_READS;
 use crate::protocols::redis::command::{ConnectionCommand, SubscriptionKind, lower};
-use crate::protocols::redis::credentials::{LoggedIn, TOUCHES_SECRETS, login_in, touches_secrets};
-use crate::protocols::redis::error_reply::ErrorReply;
+use crate::protocols::redis::credentials::{CheckedRedisLogin, TOUCHES_SECRETS, login_in, touches_secrets};
+use crate::protocols::redis::error_reply::RedisRefusal;
 use crate::protocols::redis::sentinel::{NO_SENTINEL, asks_for_addresses, may_be_an_event};
 use crate::wire::resp::write_command;
 
-impl<C: Context> Machine<'_, C> {
-    pub(super) fn screen(&mut self, command: &mut Command<C::Flight>, words: &[&[u8]]) -> Step {
+impl<C: MachineContext> RedisMachine<'_, C> {
+    pub(super) fn screen(&mut self, command: &mut CommandState<C::Flight>, words: &[&[u8]]) -> StageResult {
         let is_whole = command.extent.is_whole();
         let known = ConnectionCommand::read(words);
         match (self.server.mode, known) {
-            (Mode::Replica, Some(ConnectionCommand::ReplicaAck)) if is_whole => {
+            (ServerConnMode::Replica, Some(ConnectionCommand::ReplicaAck)) if is_whole => {
                 return Ok(self.pass_ack(words));
             }
-            (Mode::Replica, _) => {
-                self.log(Notice::CommandOfReplica);
-                return Err(End::Gone.into());
+            (ServerConnMode::Replica, _) => {
+                self.log(SessionNotice::CommandOfReplica);
+                return Err(RedisSessionEnd::ClientGone.into());
             }
-            (Mode::Monitor, Some(ConnectionCommand::Quit | ConnectionCommand::Reset)) => {}
-            (Mode::Monitor, _) => return Err(ErrorReply::new(Reason::NotAllowed, AFTER_MONITOR).into()),
-            (Mode::Commands | Mode::Subscribed(_), _) => {}
+            (ServerConnMode::Monitor, Some(ConnectionCommand::Quit | ConnectionCommand::Reset)) => {}
+            (ServerConnMode::Monitor, _) => {
+                return Err(RedisRefusal::new(Reason::NotAllowed, AFTER_MONITOR).into());
+            }
+            (ServerConnMode::Commands | ServerConnMode::Subscribed(_), _) => {}
         }
-        if self.profile.is_stranger() && !(is_whole && known.is_some_and(suits_a_stranger)) {
-            return self.answer_stranger(known.filter(|_| is_whole));
+        if self.profile.needs_login() && !(is_whole && known.is_some_and(is_allowed_before_login)) {
+            return self.answer_before_login(known.filter(|_| is_whole));
         }
-        if self.profile.is_reader() && known.is_some_and(|known| !suits_a_reader(known, words)) {
+        if self.profile.is_reader() && known.is_some_and(|known| !is_allowed_for_reader(known, words)) {
             return Err(only_reads(words[0]));
         }
         if self.config.has_credentials && touches_secrets(words, is_whole) {
-            return Err(ErrorReply::new(Reason::NotAllowed, TOUCHES_SECRETS).into());
+            return Err(RedisRefusal::new(Reason::NotAllowed, TOUCHES_SECRETS).into());
         }
         let Some(shows_addresses) = self.shows_addresses(known, words) else {
-            return Ok(Next::Wait(Need::Table, Stage::Screen));
+            return Ok(StageOutcome::Wait(CommandNeed::Table, CommandStage::Screen));
         };
         if shows_addresses {
-            let error = ErrorReply::new(Reason::NotAllowed, NO_SENTINEL);
-            self.object(error.for_command(&String::from_utf8_lossy(words[0])))?;
+            let error = RedisRefusal::new(Reason::NotAllowed, NO_SENTINEL);
+            self.refuse_unless_observing(error.for_command(&String::from_utf8_lossy(words[0])))?;
         }
         match known {
             Some(known) if is_whole => self.interpret(command, known, words),
             None if !words.is_empty() => {
                 let is_prefix = words[0].eq_ignore_ascii_case(b"asking");
                 let purpose = if is_prefix {
-                    Purpose::Prefix
+                    ServerPurpose::Prefix
                 } else {
-                    Purpose::Other
+                    ServerPurpose::Other
                 };
-                Ok(self.with_server(purpose, Stage::Keys))
+                Ok(self.with_server(purpose, CommandStage::Keys))
             }
             // Only the server can tell whether this client may send so much.
-            _ if self.server.link == Link::Closed => {
-                command.role = Role::Connection;
-                Ok(Next::Wait(Need::Server(Purpose::Other), Stage::Screen))
+            _ if self.server.conn_kind == ServerConnKind::Closed => {
+                command.role = CommandRole::Connection;
+                Ok(StageOutcome::Wait(
+                    CommandNeed::Server(ServerPurpose::Other),
+                    CommandStage::Screen,
+                ))
             }
             _ => Err(NotSent::NeedsMore),
         }
@@ -69,17 +76,17 @@ impl<C: Context> Machine<'_, C> {
 
     /// Goes on with this stage, once the server's connection is ready for such a command.
     #[inline]
-    pub(super) fn with_server(&self, purpose: Purpose, stage: Stage) -> Next {
+    pub(super) fn with_server(&self, purpose: ServerPurpose, stage: CommandStage) -> StageOutcome {
         match self.server.is_ready_for(purpose, self.profile.is_holder) {
-            true => Next::Go(stage),
-            false => Next::Wait(Need::Server(purpose), stage),
+            true => StageOutcome::Go(stage),
+            false => StageOutcome::Wait(CommandNeed::Server(purpose), stage),
         }
     }
 
     /// A replica only reports how far it has come.
-    fn pass_ack(&mut self, words: &[&[u8]]) -> Next {
+    fn pass_ack(&mut self, words: &[&[u8]]) -> StageOutcome {
         self.outbox.queue(|out| write_command(out, words.iter().copied()));
-        Next::Done(Disposition::Answered)
+        StageOutcome::Done(CommandDisposition::Answered)
     }
 
     /// Whether the client would learn addresses that the gate doesn't translate. `None` if only the table can tell.
@@ -99,7 +106,7 @@ impl<C: Context> Machine<'_, C> {
     // ---- logins at the gate
 
     /// No command of a client without a login reaches the server.
-    fn answer_stranger(&mut self, known: Option<ConnectionCommand<'_>>) -> Step {
+    fn answer_before_login(&mut self, known: Option<ConnectionCommand<'_>>) -> StageResult {
         match known {
             Some(ConnectionCommand::Quit) => {
                 self.is_ending = true;
@@ -109,17 +116,17 @@ impl<C: Context> Machine<'_, C> {
                 self.profile.reset();
                 Ok(self.answered(b"+RESET\r\n"))
             }
-            _ => Err(self.refuse_stranger()),
+            _ => Err(self.refuse_without_login()),
         }
     }
 
-    pub fn refuse_stranger(&mut self) -> NotSent {
-        self.log(Notice::CommandWithoutLogin);
+    pub fn refuse_without_login(&mut self) -> NotSent {
+        self.log(SessionNotice::CommandWithoutLogin);
         NotSent::Error("NOAUTH Authentication required.".into())
     }
 
     /// Checks the login of an `AUTH` or a `HELLO`, if the listener has `clients`.
-    pub(super) fn check_login(&self, words: &[&[u8]]) -> Result<Option<LoggedIn>, NotSent> {
+    pub(super) fn check_login(&self, words: &[&[u8]]) -> Result<Option<CheckedRedisLogin>, NotSent> {
         if !self.config.checks_logins {
             return Ok(None);
         }
@@ -130,20 +137,24 @@ impl<C: Context> Machine<'_, C> {
     /// Ends a connection that would not get in under the present configuration. A client library then connects and logs in again.
     pub(super) fn check_login_again(&mut self) {
         let user = match std::mem::take(&mut self.profile.login) {
-            Login::Accepted(earlier) => Some(earlier.user),
-            Login::NotNeeded | Login::Missing => None,
+            ClientLoginState::Accepted(earlier) => Some(earlier.user),
+            ClientLoginState::NotNeeded | ClientLoginState::Missing => None,
         };
         if self.config.checks_logins {
             let checked = self.context.check_login(user, false);
-            self.profile.login = checked.map_or(Login::Missing, Login::Accepted);
+            self.profile.login = checked.map_or(ClientLoginState::Missing, ClientLoginState::Accepted);
         }
-        self.is_ending |= self.profile.is_stranger() && self.server.link != Link::Closed
-            || self.profile.is_reader() && matches!(self.server.mode, Mode::Replica | Mode::Monitor);
+        self.is_ending |= self.profile.needs_login() && self.server.conn_kind != ServerConnKind::Closed
+            || self.profile.is_reader()
+                && matches!(
+                    self.server.mode,
+                    ServerConnMode::Replica | ServerConnMode::Monitor
+                );
     }
 }
 
 /// A login, and the commands that the gate answers itself: `hold` sends its token before the job logs in.
-fn suits_a_stranger(known: ConnectionCommand<'_>) -> bool {
+fn is_allowed_before_login(known: ConnectionCommand<'_>) -> bool {
     use ConnectionCommand::{Auth, ClientReply, Fence, Hello};
     matches!(
         known,
@@ -152,7 +163,7 @@ fn suits_a_stranger(known: ConnectionCommand<'_>) -> bool {
 }
 
 /// A reader must not disturb or watch other connections.
-fn suits_a_reader(known: ConnectionCommand<'_>, words: &[&[u8]]) -> bool {
+fn is_allowed_for_reader(known: ConnectionCommand<'_>, words: &[&[u8]]) -> bool {
     const OWN: &str = "caching getname getredir help id info no-touch setinfo tracking trackinginfo";
     match (known, words) {
         (ConnectionCommand::Monitor | ConnectionCommand::Sync, _) => false,
@@ -165,7 +176,7 @@ fn suits_a_reader(known: ConnectionCommand<'_>, words: &[&[u8]]) -> bool {
 
 /// The refusal of a reader's command.
 pub(super) fn only_reads(name: &[u8]) -> NotSent {
-    let error = ErrorReply::new(Reason::NotAllowed, ONLY_READS);
+    let error = RedisRefusal::new(Reason::NotAllowed, ONLY_READS);
     error.for_command(&String::from_utf8_lossy(&lower(name))).into()
 }
 

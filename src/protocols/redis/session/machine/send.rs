@@ -5,38 +5,40 @@ use std::mem::{replace, take};
 use std::ops::Range;
 use std::time::Instant;
 
-use super::command::{Command, Next, Role, Step};
-use super::context::Context;
-use super::input::{Disposition, Progress, Received};
-use super::pending::{NamedBy, PendingReply, ReplyKind, STILL_COMING};
-use super::permit::Permit;
-use super::profile::Transaction;
-use super::server::ClientId;
-use super::{Machine, RULES_CHANGED};
-use crate::base::{Buf, Reason};
-use crate::decide::rules::verdict::Claims;
+use super::command::{CommandRole, CommandState, StageOutcome, StageResult};
+use super::context::MachineContext;
+use super::flight::MachineFlight;
+use super::input::{CommandDisposition, InputMode, ReceivedCommand};
+use super::pending::{IdentityCommand, PendingReply, ReplyKind, STILL_COMING};
+use super::profile::MultiTransaction;
+use super::server::ClientIdState;
+use super::{RULES_CHANGED, RedisMachine};
+use crate::base::{ByteBuf, Reason};
+use crate::decide::rules::verdict::RequestClaims;
 use crate::gate::report::fencing;
-use crate::gate::upstream::Sent;
-use crate::protocols::redis::error_reply::ErrorReply;
-use crate::wire::report::{FENCING_PUSH, Fencing};
+use crate::gate::upstream::SendOutcome;
+use crate::protocols::redis::error_reply::RedisRefusal;
+use crate::wire::report::{FENCING_PUSH, FencingStatus};
 use crate::wire::resp::write_command;
 
-impl<C: Context> Machine<'_, C> {
+impl<C: MachineContext> RedisMachine<'_, C> {
     pub(super) fn send(
         &mut self,
-        command: &mut Command<C::Flight>,
+        command: &mut CommandState<C::Flight>,
         words: &[&[u8]],
-        received: &Received,
-    ) -> Step {
+        received: &ReceivedCommand,
+    ) -> StageResult {
         match command.role {
-            Role::Data { .. } => self.announce(command, words),
+            CommandRole::Data { .. } => self.announce(command, words),
             // The gate could not end a command that blocks because `MULTI` is refused.
-            Role::Exec { may_block: false } => self.release_transaction(),
-            Role::Exec { may_block: true } | Role::Connection | Role::Unknown => {}
+            CommandRole::Exec { may_block: false } => self.release_transaction(),
+            CommandRole::Exec { may_block: true } | CommandRole::Connection | CommandRole::Unknown => {}
         }
         let kind = match replace(&mut command.reply, ReplyKind::Plain) {
-            ReplyKind::Own(answer) => return Ok(self.answered(answer)),
-            ReplyKind::Naming(naming) if self.config.has_credentials && naming.by != NamedBy::SetName => {
+            ReplyKind::Own(own_reply) => return Ok(self.answered(own_reply)),
+            ReplyKind::Naming(naming)
+                if self.config.has_credentials && naming.by != IdentityCommand::SetName =>
+            {
                 return self.take_login(naming, words);
             }
             ReplyKind::Multi if words.len() == 1 && self.may_assume_multi() => ReplyKind::AssumedMulti,
@@ -54,25 +56,25 @@ impl<C: Context> Machine<'_, C> {
             }
         });
         if let Some(reply) = queued {
-            reply.flight = replace(&mut command.flight, Permit::unfenced());
+            reply.flight = replace(&mut command.flight, MachineFlight::unfenced());
             reply.resources = take(&mut command.request.resources);
             reply.exposure = command.exposure;
             reply.is_timed = command.is_timed && !reply.kind.is_blocking();
             if !command.extent.is_whole() {
-                reply.place.end = STILL_COMING;
+                reply.range.end = STILL_COMING;
             }
         }
-        Ok(Next::Done(Disposition::Sent))
+        Ok(StageOutcome::Done(CommandDisposition::Sent))
     }
 
     /// Does all that has to come before a data command that passes.
-    fn announce(&mut self, command: &Command<C::Flight>, words: &[&[u8]]) {
+    fn announce(&mut self, command: &CommandState<C::Flight>, words: &[&[u8]]) {
         let Some((name, kind)) = command.judged() else {
             return;
         };
         let act = self.config.act(name, kind, &self.profile.identity);
         let keys = command.keys.of(words, kind.write);
-        let claims = &self.notes.claims;
+        let claims = &self.scratch.claims;
         self.context
             .report_command(&act, keys, claims, &self.profile, true);
         if self.profile.wants_fencing
@@ -94,14 +96,14 @@ impl<C: Context> Machine<'_, C> {
 
     /// The gate needs the connection's number to end a blocking command.
     fn ask_for_client_id(&mut self) {
-        if self.profile.transaction.is_none() && self.server.client_id == ClientId::NotAsked {
-            self.server.client_id = ClientId::Unknown;
+        if self.profile.transaction.is_none() && self.server.client_id == ClientIdState::NotAsked {
+            self.server.client_id = ClientIdState::Unknown;
             self.send_own(ReplyKind::ClientId, &[b"CLIENT", b"ID"]);
         }
     }
 
     /// A client that has asked learns of its first write without a fence, and until then of each exempt command.
-    pub(super) fn push_fencing(&mut self, fencing: Fencing) {
+    pub(super) fn push_fencing(&mut self, fencing: FencingStatus) {
         self.profile.wants_fencing = fencing.gap().is_none();
         let push = format!("{FENCING_PUSH}{}\r\n", fencing.word());
         self.pending.push_own(push.into(), false);
@@ -136,18 +138,18 @@ impl<C: Context> Machine<'_, C> {
         let mut in_transaction = false;
         match (&kind, &mut self.profile.transaction) {
             (ReplyKind::Plain | ReplyKind::Listing(_), Some(transaction)) => {
-                transaction.note_command();
+                transaction.record_command();
                 in_transaction = true;
             }
-            (ReplyKind::AssumedMulti, transaction) => *transaction = Some(Transaction::default()),
+            (ReplyKind::AssumedMulti, transaction) => *transaction = Some(MultiTransaction::default()),
             (ReplyKind::Exec, _) => self.profile.end_transaction(),
             _ => {}
         }
-        let place = match kind {
+        let range = match kind {
             ReplyKind::AssumedMulti => self.outbox.hold(write),
             _ => self.outbox.queue(write),
         };
-        let reply = self.pending.push(kind, place);
+        let reply = self.pending.push(kind, range);
         reply.in_transaction = in_transaction;
         Some(reply)
     }
@@ -159,7 +161,7 @@ impl<C: Context> Machine<'_, C> {
         if self.cut_if_stale() && self.is_ending {
             return true;
         }
-        let is_streaming = self.input.progress == Progress::Streaming;
+        let is_streaming = self.input.progress == InputMode::Streaming;
         if is_streaming
             && self
                 .pending
@@ -168,7 +170,7 @@ impl<C: Context> Machine<'_, C> {
         {
             self.abandon_streaming();
             self.is_ending = true;
-            self.refuse(&ErrorReply::new(Reason::Draining, RULES_CHANGED));
+            self.refuse(&RedisRefusal::new(Reason::Draining, RULES_CHANGED));
             return true;
         }
         let (piece, ends) = match self.input.next_piece() {
@@ -199,9 +201,12 @@ impl<C: Context> Machine<'_, C> {
     // ---- the socket
 
     /// The requests that were not sent whole, and their bytes. The socket has taken `total` bytes so far.
-    /// [`Machine::on_sent`] has to follow.
+    /// [`RedisMachine::on_sent`] has to follow.
     #[inline]
-    pub fn unsent(&mut self, total: u64) -> (impl Iterator<Item = (&mut C::Flight, Range<u64>)>, &mut Buf) {
+    pub fn unsent(
+        &mut self,
+        total: u64,
+    ) -> (impl Iterator<Item = (&mut C::Flight, Range<u64>)>, &mut ByteBuf) {
         assert_eq!(
             total,
             self.outbox.sent(),
@@ -212,21 +217,21 @@ impl<C: Context> Machine<'_, C> {
 
     /// The socket has taken `total` bytes in all. `is_sealed`: it has also taken a part of a TLS record.
     #[inline]
-    pub fn on_sent(&mut self, result: Sent, total: u64, is_sealed: bool, now: Instant) {
+    pub fn on_sent(&mut self, result: SendOutcome, total: u64, is_sealed: bool, now: Instant) {
         #[cfg(test)]
         let is_sealed = is_sealed && !super::Mistake::IgnoresSealedRecord.is_made();
         self.now = now;
         self.outbox
-            .note_write(total, is_sealed, !matches!(result, Sent::Blocked), now);
+            .record_write(total, is_sealed, !matches!(result, SendOutcome::Blocked), now);
         match result {
-            Sent::Blocked => {}
-            Sent::All | Sent::Part => {
-                if self.pending.note_sent(total, now) {
+            SendOutcome::Blocked => {}
+            SendOutcome::All | SendOutcome::Part => {
+                if self.pending.record_sent(total, now) {
                     self.server.heard_at = Some(now);
                 }
             }
-            Sent::Cut(cut) => self.cut_next(cut),
-            Sent::Broken(_) => {
+            SendOutcome::Cut(cut) => self.cut_next(cut),
+            SendOutcome::Broken(_) => {
                 // The server may have sent replies before that, so reading goes on until the end.
                 self.outbox.drop_requests();
                 self.is_ending = true;
@@ -237,7 +242,7 @@ impl<C: Context> Machine<'_, C> {
 
 /// What a client with `FENCE REPORT ON` has to learn about a command with these claims.
 #[inline]
-pub(super) fn unusual_fencing(claims: &Claims, write: bool) -> Option<Fencing> {
+pub(super) fn unusual_fencing(claims: &RequestClaims, write: bool) -> Option<FencingStatus> {
     let reported = (write || claims.is_exempt()).then(|| fencing(claims));
-    reported.filter(|fencing| *fencing != Fencing::Ok)
+    reported.filter(|fencing| *fencing != FencingStatus::Ok)
 }

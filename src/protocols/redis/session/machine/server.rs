@@ -3,29 +3,29 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::command::Purpose;
-use super::subscriptions::Subscriptions;
-use crate::decide::rules::redis::Table;
-use crate::protocols::redis::User;
+use super::command::ServerPurpose;
+use super::subscriptions::SubscriptionCounts;
+use crate::decide::rules::redis::CommandTable;
+use crate::protocols::redis::RedisUser;
 use crate::protocols::redis::command::SubscriptionKind;
 
 #[derive(Debug, Default)]
-pub(crate) struct Server {
+pub(crate) struct ServerConnState {
     // The shell sets these.
-    pub link: Link,
+    pub conn_kind: ServerConnKind,
     /// The server's command table. It was read after this connection was opened.
-    pub table: Option<Arc<Table>>,
+    pub table: Option<Arc<CommandTable>>,
     pub record: RecordStage,
     /// The end of this connection at the server would prove that its writes have settled.
     pub is_provable: bool,
     /// The gate's own user may end this connection at the server.
     pub is_killable: bool,
 
-    pub auth: Auth,
+    pub auth: ServerAuthState,
     /// The client's login, if the gate keeps it for proof.
-    pub login: Option<Arc<User>>,
-    pub client_id: ClientId,
-    pub(super) mode: Mode,
+    pub login: Option<Arc<RedisUser>>,
+    pub client_id: ClientIdState,
+    pub(super) mode: ServerConnMode,
     /// The client has chosen version 3 of the protocol.
     pub(super) is_resp3: bool,
     /// The server has accepted the last `MULTI` of the present user.
@@ -42,7 +42,7 @@ pub(crate) struct Server {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Link {
+pub(crate) enum ServerConnKind {
     #[default]
     Closed,
     /// The connection has no place among `max_connections`, so no write may run on it.
@@ -67,7 +67,7 @@ pub(crate) enum RecordStage {
 
 /// Whether the server lets the client in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Auth {
+pub(crate) enum ServerAuthState {
     #[default]
     Unknown,
     Required,
@@ -77,7 +77,7 @@ pub(crate) enum Auth {
 
 /// The connection's number at the server, with which a blocking command can be ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum ClientId {
+pub(crate) enum ClientIdState {
     #[default]
     NotAsked,
     /// The answer has not come, or has no number.
@@ -87,69 +87,71 @@ pub(crate) enum ClientId {
 
 /// What the server sends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Mode {
+pub(super) enum ServerConnMode {
     /// Replies.
     #[default]
     Commands,
     /// Replies and messages. There is at least one subscription.
-    Subscribed(Subscriptions),
+    Subscribed(SubscriptionCounts),
     /// Replies, and reports about the commands of all clients.
     Monitor,
     /// Its writes, and no replies. All bytes are passed on unchanged.
     Replica,
 }
 
-impl Server {
+impl ServerConnState {
     /// Whether such a command needs nothing of the shell. A holder is asked who it is before its first command: later the
     /// answer could be stuck behind replies that the client doesn't read yet.
     #[inline]
-    pub(super) fn is_ready_for(&self, purpose: Purpose, is_holder: bool) -> bool {
+    pub(super) fn is_ready_for(&self, purpose: ServerPurpose, is_holder: bool) -> bool {
         let is_asked = matches!(self.record, RecordStage::Answered | RecordStage::Done);
-        self.link != Link::Closed
+        self.conn_kind != ServerConnKind::Closed
             && match purpose {
-                Purpose::Login => true,
-                Purpose::Multi | Purpose::Prefix => is_asked,
-                Purpose::Other => !is_holder || self.record != RecordStage::NotAsked,
+                ServerPurpose::Login => true,
+                ServerPurpose::Multi | ServerPurpose::Prefix => is_asked,
+                ServerPurpose::Other => !is_holder || self.record != RecordStage::NotAsked,
             }
     }
 
     /// Whether bytes may come that are no replies.
     pub fn sends_unasked(&self) -> bool {
-        self.mode != Mode::Commands
+        self.mode != ServerConnMode::Commands
     }
 
     pub fn is_monitor(&self) -> bool {
-        self.mode == Mode::Monitor
+        self.mode == ServerConnMode::Monitor
     }
 
     /// Whether the server only takes commands about subscriptions, as from a subscriber of RESP2.
     pub fn only_subscribes(&self) -> bool {
-        matches!(self.mode, Mode::Subscribed(_)) && !self.is_resp3
+        matches!(self.mode, ServerConnMode::Subscribed(_)) && !self.is_resp3
     }
 
-    pub(super) fn subscriptions(&self) -> Subscriptions {
+    pub(super) fn subscriptions(&self) -> SubscriptionCounts {
         match self.mode {
-            Mode::Subscribed(subscriptions) => subscriptions,
-            Mode::Commands | Mode::Monitor | Mode::Replica => Subscriptions::default(),
+            ServerConnMode::Subscribed(subscriptions) => subscriptions,
+            ServerConnMode::Commands | ServerConnMode::Monitor | ServerConnMode::Replica => {
+                SubscriptionCounts::default()
+            }
         }
     }
 
     /// `count` is the number in the confirmation.
-    pub(super) fn note_confirmation(&mut self, kind: SubscriptionKind, count: i64) {
+    pub(super) fn record_confirmation(&mut self, kind: SubscriptionKind, count: i64) {
         let mut subscriptions = self.subscriptions();
-        subscriptions.note(kind, count);
-        self.auth = Auth::Accepted;
+        subscriptions.record(kind, count);
+        self.auth = ServerAuthState::Accepted;
         self.mode = match subscriptions.is_any() {
-            true => Mode::Subscribed(subscriptions),
-            false => Mode::Commands,
+            true => ServerConnMode::Subscribed(subscriptions),
+            false => ServerConnMode::Commands,
         };
     }
 
     /// `RESET`.
     pub(super) fn reset(&mut self) {
-        self.auth = Auth::Unknown;
+        self.auth = ServerAuthState::Unknown;
         self.login = None;
-        self.mode = Mode::Commands;
+        self.mode = ServerConnMode::Commands;
         self.is_resp3 = false;
         self.takes_multi = false;
         self.asking_at = None;

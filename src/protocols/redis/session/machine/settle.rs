@@ -4,19 +4,19 @@
 use std::mem::replace;
 use std::time::{Duration, Instant};
 
-use super::context::{Context, Event, Notice};
-use super::pending::{NamedBy, PendingReply, QUEUED, ReplyKind};
-use super::permit::Permit;
-use super::profile::Transaction;
-use super::reader::{Reply, UNBLOCKED};
-use super::server::{Auth, ClientId, Link, Mode, Server};
-use super::{End, Machine};
-use crate::base::{Buf, Reason};
+use super::context::{MachineContext, MachineEvent, SessionNotice};
+use super::flight::MachineFlight;
+use super::pending::{IdentityCommand, PendingReply, QUEUED, ReplyKind};
+use super::profile::MultiTransaction;
+use super::reader::{ReplyProgress, UNBLOCKED};
+use super::server::{ClientIdState, ServerAuthState, ServerConnKind, ServerConnMode, ServerConnState};
+use super::{RedisMachine, RedisSessionEnd};
+use crate::base::{ByteBuf, Reason};
 use crate::protocols::redis::command::SubscriptionKind;
-use crate::wire::resp::Frame;
-use crate::wire::resp::addresses::Piece;
+use crate::wire::resp::ReplySummary;
+use crate::wire::resp::addresses::ReplyPiece;
 
-impl<C: Context> Machine<'_, C> {
+impl<C: MachineContext> RedisMachine<'_, C> {
     /// Bytes have come from the server.
     #[inline]
     pub fn on_read(&mut self, now: Instant) {
@@ -26,11 +26,11 @@ impl<C: Context> Machine<'_, C> {
 
     /// The server's connection has ended. If no reply is to come, the client's connection ends in order.
     #[cold]
-    pub fn on_server_closed(&mut self) -> Result<(), End> {
+    pub fn on_server_closed(&mut self) -> Result<(), RedisSessionEnd> {
         if self.pending.awaits_server() || !self.reader.is_between_replies() {
-            return Err(End::Lost(Reason::UpstreamFailed));
+            return Err(RedisSessionEnd::Lost(Reason::UpstreamFailed));
         }
-        self.server.link = Link::Closed;
+        self.server.conn_kind = ServerConnKind::Closed;
         self.outbox.drop_requests();
         self.is_ending = true;
         Ok(())
@@ -38,10 +38,14 @@ impl<C: Context> Machine<'_, C> {
 
     /// Takes the replies from the front of `inbox`. Returns whether there were any.
     #[inline]
-    pub fn take_replies(&mut self, inbox: &mut Buf, give: &mut impl FnMut(Piece<'_>)) -> Result<bool, End> {
-        let mut moved = self.give_own_answers(give);
+    pub fn take_replies(
+        &mut self,
+        inbox: &mut ByteBuf,
+        give: &mut impl FnMut(ReplyPiece<'_>),
+    ) -> Result<bool, RedisSessionEnd> {
+        let mut moved = self.give_own_replies(give);
         while !inbox.is_empty() && (self.settle_short_replies(inbox, give) || self.take_reply(inbox, give)?) {
-            self.give_own_answers(give);
+            self.give_own_replies(give);
             moved = true;
         }
         Ok(moved)
@@ -50,14 +54,14 @@ impl<C: Context> Machine<'_, C> {
     /// Gives the client the gate's own answers, if it is their turn. A reply of the server that has begun is
     /// finished first.
     #[inline(always)]
-    pub fn give_own_answers(&mut self, give: &mut impl FnMut(Piece<'_>)) -> bool {
+    pub fn give_own_replies(&mut self, give: &mut impl FnMut(ReplyPiece<'_>)) -> bool {
         let is_due = self.pending.begins_with_own() && self.reader.is_between_replies();
-        while is_due && let Some((answer, is_wanted)) = self.pending.next_own() {
-            if answer == QUEUED {
-                self.reader.own_elements.note_fence();
+        while is_due && let Some((own_reply, is_wanted)) = self.pending.next_own() {
+            if own_reply == QUEUED {
+                self.reader.exec_editor.record_fence();
             }
             if is_wanted {
-                give(Piece::Plain(&answer));
+                give(ReplyPiece::Plain(&own_reply));
             }
         }
         is_due
@@ -66,12 +70,16 @@ impl<C: Context> Machine<'_, C> {
     /// Whether the next bytes of the server begin a reply to a command, or a message.
     #[inline]
     pub(super) fn expects_plain_replies(&self) -> bool {
-        self.reader.is_between_replies() && !matches!(self.server.mode, Mode::Monitor | Mode::Replica)
+        self.reader.is_between_replies()
+            && !matches!(
+                self.server.mode,
+                ServerConnMode::Monitor | ServerConnMode::Replica
+            )
     }
 
     /// The fast loop for short replies that have come whole, and change nothing. False: there was none.
     #[inline]
-    fn settle_short_replies(&mut self, inbox: &mut Buf, give: &mut impl FnMut(Piece<'_>)) -> bool {
+    fn settle_short_replies(&mut self, inbox: &mut ByteBuf, give: &mut impl FnMut(ReplyPiece<'_>)) -> bool {
         if !self.expects_plain_replies() {
             return false;
         }
@@ -84,39 +92,47 @@ impl<C: Context> Machine<'_, C> {
         if len == 0 {
             return false;
         }
-        give(Piece::Plain(&inbox.filled()[..len]));
+        give(ReplyPiece::Plain(&inbox.filled()[..len]));
         inbox.consume(len);
         if is_fine {
-            self.server.auth = Auth::Accepted;
+            self.server.auth = ServerAuthState::Accepted;
         }
         true
     }
 
     /// Takes a piece of any reply. False if more bytes must come first.
-    fn take_reply(&mut self, inbox: &mut Buf, give: &mut impl FnMut(Piece<'_>)) -> Result<bool, End> {
+    fn take_reply(
+        &mut self,
+        inbox: &mut ByteBuf,
+        give: &mut impl FnMut(ReplyPiece<'_>),
+    ) -> Result<bool, RedisSessionEnd> {
         match self
             .reader
             .next_reply(inbox, &self.server, self.pending.first(), give)
         {
-            Ok(Reply::None) => return Ok(false),
-            Ok(Reply::Part) => {}
-            Ok(Reply::Whole(frame)) => self.complete(&frame, give)?,
-            Ok(Reply::Unasked(frame)) => self.on_unasked(&frame)?,
-            Ok(Reply::Replication) => {
-                self.server.mode = Mode::Replica;
+            Ok(ReplyProgress::None) => return Ok(false),
+            Ok(ReplyProgress::Part) => {}
+            Ok(ReplyProgress::Whole(frame)) => self.complete(&frame, give)?,
+            Ok(ReplyProgress::Unasked(frame)) => self.on_unasked(&frame)?,
+            Ok(ReplyProgress::Replication) => {
+                self.server.mode = ServerConnMode::Replica;
                 // Its flight is not fenced, so it can simply be dropped.
                 self.pending.pop();
             }
             Err(error) => {
-                self.log(Notice::UnreadableReply(error));
-                return Err(End::Lost(Reason::UpstreamFailed));
+                self.log(SessionNotice::UnreadableReply(error));
+                return Err(RedisSessionEnd::Lost(Reason::UpstreamFailed));
             }
         }
         Ok(true)
     }
 
     /// The reply to the first command has come whole.
-    fn complete(&mut self, frame: &Frame, give: &mut impl FnMut(Piece<'_>)) -> Result<(), End> {
+    fn complete(
+        &mut self,
+        frame: &ReplySummary,
+        give: &mut impl FnMut(ReplyPiece<'_>),
+    ) -> Result<(), RedisSessionEnd> {
         if self
             .pending
             .first()
@@ -143,12 +159,12 @@ impl<C: Context> Machine<'_, C> {
             && let Some(run) = self.pending.pop()
         {
             self.leave_running(run);
-            return Err(End::Lost(Reason::UpstreamFailed));
+            return Err(RedisSessionEnd::Lost(Reason::UpstreamFailed));
         }
         let Some(reply) = self.pending.complete_first(frame) else {
             return Ok(());
         };
-        if reply.place.end > self.outbox.sent() {
+        if reply.range.end > self.outbox.sent() {
             // The server has replied before it got the whole command. The rest must not be sent.
             self.pending.clear();
             self.outbox.drop_requests();
@@ -158,14 +174,14 @@ impl<C: Context> Machine<'_, C> {
         // In a transaction a command is queued or refused, and elsewhere it is never queued.
         let is_queued = frame.starts_with(QUEUED);
         if is_queued != reply.in_transaction && !frame.is_error() {
-            self.log(Notice::TransactionMismatch);
-            return Err(End::Lost(Reason::UpstreamFailed));
+            self.log(SessionNotice::TransactionMismatch);
+            return Err(RedisSessionEnd::Lost(Reason::UpstreamFailed));
         }
         self.settle(reply, frame);
         Ok(())
     }
 
-    pub(super) fn settle(&mut self, mut reply: PendingReply<C::Flight>, frame: &Frame) {
+    pub(super) fn settle(&mut self, mut reply: PendingReply<C::Flight>, frame: &ReplySummary) {
         self.time(&reply);
         let may_still_run = reply.may_still_run(frame);
         let kind = replace(&mut reply.kind, ReplyKind::Plain);
@@ -179,23 +195,23 @@ impl<C: Context> Machine<'_, C> {
         }
     }
 
-    fn on_success(&mut self, kind: ReplyKind, reply: &PendingReply<C::Flight>, frame: &Frame) {
-        self.server.auth = Auth::Accepted;
+    fn on_success(&mut self, kind: ReplyKind, reply: &PendingReply<C::Flight>, frame: &ReplySummary) {
+        self.server.auth = ServerAuthState::Accepted;
         match kind {
-            _ if reply.in_transaction => self.reader.own_elements.note_queued(),
+            _ if reply.in_transaction => self.reader.exec_editor.record_queued(),
             ReplyKind::Multi | ReplyKind::AssumedMulti => {
                 self.server.takes_multi = true;
-                self.reader.own_elements = Default::default();
+                self.reader.exec_editor = Default::default();
                 match kind {
-                    ReplyKind::Multi => self.profile.transaction = Some(Transaction::default()),
-                    _ => self.on_assumed_multi(reply.place.end, true),
+                    ReplyKind::Multi => self.profile.transaction = Some(MultiTransaction::default()),
+                    _ => self.on_assumed_multi(reply.range.end, true),
                 }
             }
             ReplyKind::Discard => self.profile.end_transaction(),
             ReplyKind::Naming(naming) => {
                 self.server.takes_multi = false;
                 self.accept_names(&naming);
-                if naming.by == NamedBy::Hello {
+                if naming.by == IdentityCommand::Hello {
                     self.server.is_resp3 = frame.kind() == b'%';
                 }
             }
@@ -208,22 +224,26 @@ impl<C: Context> Machine<'_, C> {
                 }
             }
             ReplyKind::ClientId => {
-                self.server.client_id = frame.integer().map_or(ClientId::Unknown, ClientId::Known)
+                self.server.client_id = frame
+                    .integer()
+                    .map_or(ClientIdState::Unknown, ClientIdState::Known)
             }
-            ReplyKind::Monitor => self.server.mode = Mode::Monitor,
+            ReplyKind::Monitor => self.server.mode = ServerConnMode::Monitor,
             ReplyKind::Quit => self.is_ending = true,
             _ => {}
         }
     }
 
-    fn on_error(&mut self, kind: ReplyKind, reply: &PendingReply<C::Flight>, frame: &Frame) {
+    fn on_error(&mut self, kind: ReplyKind, reply: &PendingReply<C::Flight>, frame: &ReplySummary) {
         match kind {
-            ReplyKind::AuthProbe if frame.starts_with(b"-NOAUTH") => self.server.auth = Auth::Required,
-            ReplyKind::AuthProbe => self.server.auth = Auth::Accepted,
+            ReplyKind::AuthProbe if frame.starts_with(b"-NOAUTH") => {
+                self.server.auth = ServerAuthState::Required
+            }
+            ReplyKind::AuthProbe => self.server.auth = ServerAuthState::Accepted,
             ReplyKind::Multi => self.server.takes_multi = false,
             ReplyKind::AssumedMulti => {
                 self.server.takes_multi = false;
-                self.on_assumed_multi(reply.place.end, false);
+                self.on_assumed_multi(reply.range.end, false);
             }
             ReplyKind::Naming(naming) => {
                 self.server.takes_multi = false;
@@ -233,7 +253,7 @@ impl<C: Context> Machine<'_, C> {
                 self.after_unblocking(reply, *blocked, frame);
             }
             ReplyKind::Login => {
-                self.log(Notice::OwnLoginRefused);
+                self.log(SessionNotice::OwnLoginRefused);
                 self.is_ending = true;
             }
             ReplyKind::Quit => self.is_ending = true,
@@ -242,15 +262,15 @@ impl<C: Context> Machine<'_, C> {
     }
 
     /// Notes a message, a confirmation, or another push of RESP3.
-    fn on_unasked(&mut self, frame: &Frame) -> Result<(), End> {
+    fn on_unasked(&mut self, frame: &ReplySummary) -> Result<(), RedisSessionEnd> {
         let Some(kind) = frame.word().and_then(SubscriptionKind::of) else {
             return Ok(());
         };
         self.server
-            .note_confirmation(kind, frame.integer().unwrap_or_default());
+            .record_confirmation(kind, frame.integer().unwrap_or_default());
         match self.pending.confirm(kind) {
             // The server has replied to a command that it has not got. So the next replies can't be matched to commands.
-            Some(reply) if reply.sent.is_none() => Err(End::Lost(Reason::UpstreamFailed)),
+            Some(reply) if reply.sent.is_none() => Err(RedisSessionEnd::Lost(Reason::UpstreamFailed)),
             Some(_) | None => Ok(()),
         }
     }
@@ -262,9 +282,9 @@ impl<C: Context> Machine<'_, C> {
         self.server.runs_until = self.server.runs_until.max(Some(until));
     }
 
-    /// The server's answers to [`ReplyKind::Question`].
-    pub fn take_answers(&mut self) -> Vec<Vec<u8>> {
-        std::mem::take(&mut self.reader.answers)
+    /// The server's answers to [`ReplyKind::OwnQuery`].
+    pub fn take_query_replies(&mut self) -> Vec<Vec<u8>> {
+        std::mem::take(&mut self.reader.query_replies)
     }
 
     // ---- the server's time
@@ -321,7 +341,8 @@ impl<C: Context> Machine<'_, C> {
             && !self.has_proof()
         {
             let took = time_of_server(&self.server, sent, now);
-            self.context.report(Event::TimeWithoutProof { writes: 1, took });
+            self.context
+                .report(MachineEvent::TimeWithoutProof { writes: 1, took });
         }
     }
 }
@@ -329,25 +350,25 @@ impl<C: Context> Machine<'_, C> {
 /// Reports the time of so many fenced `writes`. With 0, it is the time of a write without a fence.
 #[inline]
 fn report_time(
-    context: &mut impl Context,
-    server: &Server,
+    context: &mut impl MachineContext,
+    server: &ServerConnState,
     has_proof: bool,
     writes: u64,
     sent: Instant,
     now: Instant,
 ) {
     if writes == 0 {
-        return context.report(Event::TimeWithoutFence(time_of_server(server, sent, now)));
+        return context.report(MachineEvent::TimeWithoutFence(time_of_server(server, sent, now)));
     }
     let took = now.saturating_duration_since(sent);
-    context.report(Event::Answered { writes, took });
+    context.report(MachineEvent::Answered { writes, took });
     if !has_proof {
         let took = time_of_server(server, sent, now);
-        context.report(Event::TimeWithoutProof { writes, took });
+        context.report(MachineEvent::TimeWithoutProof { writes, took });
     }
 }
 
 /// The time in which a reply has waited for the client doesn't count.
-fn time_of_server(server: &Server, sent: Instant, now: Instant) -> Duration {
+fn time_of_server(server: &ServerConnState, sent: Instant, now: Instant) -> Duration {
     now.saturating_duration_since(server.resumed_at.map_or(sent, |resumed_at| resumed_at.max(sent)))
 }

@@ -1,51 +1,57 @@
 //! Takes the client's commands, and leads each one through its stages.
 //!
-//! A stage that lacks something returns a `Need`, and the command goes to the shell as [`Waiting`]. No later command is
-//! taken meanwhile, but the earlier ones go on. [`Machine::resume`] brings the command back with the shell's [`Answer`].
+//! A stage that lacks something returns a `Need`, and the command goes to the shell as [`WaitingCommand`]. No later command is
+//! taken meanwhile, but the earlier ones go on. [`RedisMachine::resume`] brings the command back with the shell's [`NeedResult`].
 
 use std::time::Instant;
 
-use super::command::{Answer, Command, Next, NotSent, Role, Stage, Waiting};
-use super::context::Context;
-use super::input::{Disposition, OWN_BYTES, Presence, Progress, Received};
+use super::command::{
+    CommandRole, CommandStage, CommandState, NeedResult, NotSent, StageOutcome, WaitingCommand,
+};
+use super::context::MachineContext;
+use super::input::{ClientPresence, CommandDisposition, InputMode, OWN_BYTES, ReceivedCommand};
 use super::pending::ReplyKind;
-use super::{End, Machine, Stop};
-use crate::decide::rules::redis::Notes;
+use super::{RedisMachine, RedisSessionEnd, ShutdownStage};
+use crate::decide::rules::redis::RedisScratch;
 
 /// How far the machine has come with the client's bytes.
-pub(crate) enum Taken<F> {
+pub(crate) enum InputProgress<F> {
     /// More bytes or a reply must come first.
     Nothing,
     Something,
-    Waiting(Box<Waiting<F>>),
+    Waiting(Box<WaitingCommand<F>>),
 }
 
-impl<C: Context> Machine<'_, C> {
+impl<C: MachineContext> RedisMachine<'_, C> {
     /// Takes what the client has sent, as far as possible. `takes_replies`: there is room for the client's replies.
-    pub fn take_commands(&mut self, takes_replies: bool, now: Instant) -> Result<Taken<C::Flight>, End> {
+    pub fn take_commands(
+        &mut self,
+        takes_replies: bool,
+        now: Instant,
+    ) -> Result<InputProgress<C::Flight>, RedisSessionEnd> {
         self.now = now;
-        let mut taken = Taken::Nothing;
+        let mut taken = InputProgress::Nothing;
         while self.may_take(takes_replies) {
             let next = match self.input.progress {
-                Progress::Commands => self.take_command()?,
-                Progress::Streaming | Progress::Skipping => self.take_piece().into(),
+                InputMode::Commands => self.take_command()?,
+                InputMode::Streaming | InputMode::Skipping => self.take_piece().into(),
             };
             match next {
-                Taken::Nothing => break,
-                Taken::Something => taken = next,
-                Taken::Waiting(_) => return Ok(next),
+                InputProgress::Nothing => break,
+                InputProgress::Something => taken = next,
+                InputProgress::Waiting(_) => return Ok(next),
             }
         }
         // Its `EXEC` has not come with it, or was refused.
         self.outbox.release_multi();
         // Don't wait if the rest of a command will never come, or if the client of a blocked command has left.
-        if self.input.presence == Presence::HalfClosed {
-            let is_cut_off = self.input.progress != Progress::Commands
+        if self.input.presence == ClientPresence::HalfClosed {
+            let is_cut_off = self.input.progress != InputMode::Commands
                 && self.has_room(takes_replies)
-                && matches!(taken, Taken::Nothing);
+                && matches!(taken, InputProgress::Nothing);
             if is_cut_off || self.pending.is_blocked() {
-                self.input.presence = Presence::Gone;
-                taken = Taken::Something;
+                self.input.presence = ClientPresence::Gone;
+                taken = InputProgress::Something;
             }
         }
         Ok(taken)
@@ -54,46 +60,46 @@ impl<C: Context> Machine<'_, C> {
     /// Goes on with a command that has waited.
     pub fn resume(
         &mut self,
-        waiting: Waiting<C::Flight>,
-        answer: Result<Answer<C::Flight>, NotSent>,
+        waiting: WaitingCommand<C::Flight>,
+        result: Result<NeedResult<C::Flight>, NotSent>,
         now: Instant,
-    ) -> Result<Taken<C::Flight>, End> {
+    ) -> Result<InputProgress<C::Flight>, RedisSessionEnd> {
         self.now = now;
         let mut command = waiting.command;
-        let failure = answer.map(|answer| command.learn(answer)).err();
+        let failure = result.map(|result| command.apply(result)).err();
         // The next commands are meant for a transaction, a database or a user that the connection doesn't
         // have. They must not reach the server if it is back by then.
-        self.is_ending |= failure.is_some() && matches!(command.role, Role::Connection);
+        self.is_ending |= failure.is_some() && matches!(command.role, CommandRole::Connection);
         let taken = self.advance(waiting.received, command, failure)?;
-        if !matches!(taken, Taken::Waiting(_)) {
+        if !matches!(taken, InputProgress::Waiting(_)) {
             self.outbox.release_multi();
         }
         Ok(taken)
     }
 
-    fn take_command(&mut self) -> Result<Taken<C::Flight>, End> {
+    fn take_command(&mut self) -> Result<InputProgress<C::Flight>, RedisSessionEnd> {
         let retries = std::mem::take(&mut self.input.retries);
         // An element for a client that has left would be lost. After a stop, libraries connect again.
-        let drops_pop = retries > 0 && (self.input.has_ended() || self.stop != Stop::No);
-        if drops_pop || self.config.disconnects_in_outages && self.stop == Stop::MomentIsOver {
+        let drops_pop = retries > 0 && (self.input.has_ended() || self.stop != ShutdownStage::No);
+        if drops_pop || self.config.disconnects_in_outages && self.stop == ShutdownStage::GraceIsOver {
             self.is_ending = true;
-            return Ok(Taken::Something);
+            return Ok(InputProgress::Something);
         }
         // The fast loop would keep the memory of a large command's words and claims.
         if self.input.held() <= OWN_BYTES && self.take_usual_commands() {
-            return Ok(Taken::Something);
+            return Ok(InputProgress::Something);
         }
         // Only a command that takes this way can change the connection's tokens.
         self.precedents = [None, None];
         match self.input.next_command() {
             Ok(Some(received)) => {
-                let command = Command::new(received.extent(), retries);
+                let command = CommandState::new(received.extent(), retries);
                 self.advance(received, command, None)
             }
-            Ok(None) => Ok(Taken::Nothing),
+            Ok(None) => Ok(InputProgress::Nothing),
             Err(error) => {
                 self.refuse_unreadable(error);
-                Ok(Taken::Something)
+                Ok(InputProgress::Something)
             }
         }
     }
@@ -102,53 +108,57 @@ impl<C: Context> Machine<'_, C> {
     #[inline]
     fn advance(
         &mut self,
-        received: Received,
-        mut command: Command<C::Flight>,
+        received: ReceivedCommand,
+        mut command: CommandState<C::Flight>,
         mut failure: Option<NotSent>,
-    ) -> Result<Taken<C::Flight>, End> {
+    ) -> Result<InputProgress<C::Flight>, RedisSessionEnd> {
         let words = received.words();
         let disposition = loop {
             let step = match (failure.take(), command.stage) {
                 (Some(not_sent), _) => Err(not_sent),
-                (None, Stage::Screen) => self.screen(&mut command, &words),
-                (None, Stage::Keys) => self.find_keys(&mut command, &words),
-                (None, Stage::Judge) => self.judge(&mut command, &words),
-                (None, Stage::Admit) => self.admit(&mut command),
-                (None, Stage::Record) => Ok(self.await_record(&command)),
-                (None, Stage::Send) => self.send(&mut command, &words, &received),
-                (None, Stage::Retry) => Ok(Next::Done(Disposition::Answered)),
+                (None, CommandStage::Screen) => self.screen(&mut command, &words),
+                (None, CommandStage::Keys) => self.find_keys(&mut command, &words),
+                (None, CommandStage::Judge) => self.judge(&mut command, &words),
+                (None, CommandStage::Admit) => self.admit(&mut command),
+                (None, CommandStage::Record) => Ok(self.await_record(&command)),
+                (None, CommandStage::Send) => self.send(&mut command, &words, &received),
+                (None, CommandStage::Retry) => Ok(StageOutcome::Done(CommandDisposition::Answered)),
             };
             match step.or_else(|not_sent| self.reject(&mut command, &words, not_sent))? {
-                Next::Go(stage) => command.stage = stage,
-                Next::Done(disposition) => break disposition,
-                Next::Wait(need, stage) => {
+                StageOutcome::Go(stage) => command.stage = stage,
+                StageOutcome::Done(disposition) => break disposition,
+                StageOutcome::Wait(need, stage) => {
                     command.stage = stage;
                     drop(words);
-                    let waiting = Waiting {
+                    let waiting = WaitingCommand {
                         need,
                         received,
                         command,
                     };
-                    return Ok(Taken::Waiting(Box::new(waiting)));
+                    return Ok(InputProgress::Waiting(Box::new(waiting)));
                 }
             }
         };
         drop(words);
         if received.is_large() {
-            self.notes = Notes::default();
+            self.scratch = RedisScratch::default();
         }
         self.input.take_back(received, disposition);
-        if let (Stage::Retry, ReplyKind::Blocking(blocked)) = (command.stage, command.reply) {
+        if let (CommandStage::Retry, ReplyKind::Blocking(blocked)) = (command.stage, command.reply) {
             self.resume_pop(*blocked, command.retries);
         }
-        Ok(matches!(disposition, Disposition::Sent | Disposition::Answered).into())
+        Ok(matches!(
+            disposition,
+            CommandDisposition::Sent | CommandDisposition::Answered
+        )
+        .into())
     }
 
     /// Whether another command may be taken, or more of the present one.
     #[inline]
     pub fn may_take(&self, takes_replies: bool) -> bool {
         // The rest of a command does not have to wait for earlier replies.
-        let is_free = self.input.progress != Progress::Commands || !self.awaits_barrier();
+        let is_free = self.input.progress != InputMode::Commands || !self.awaits_barrier();
         !self.input.is_empty() && is_free && self.has_room(takes_replies) && !self.waits_for_new_rules()
     }
 
@@ -163,7 +173,7 @@ impl<C: Context> Machine<'_, C> {
     #[inline]
     fn has_room(&self, takes_replies: bool) -> bool {
         !self.is_ending
-            && self.input.presence != Presence::Gone
+            && self.input.presence != ClientPresence::Gone
             && (takes_replies || self.takes_large_command())
             && !self.pending.is_full()
             && self.outbox.room() > 0
@@ -178,8 +188,12 @@ impl<C: Context> Machine<'_, C> {
     }
 }
 
-impl<F> From<bool> for Taken<F> {
+impl<F> From<bool> for InputProgress<F> {
     fn from(took: bool) -> Self {
-        if took { Taken::Something } else { Taken::Nothing }
+        if took {
+            InputProgress::Something
+        } else {
+            InputProgress::Nothing
+        }
     }
 }

@@ -5,21 +5,21 @@ use crate::protocols::redis::command::SubscriptionKind;
 
 /// The subscriptions of a connection, as the server has confirmed them.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Subscriptions {
+pub struct SubscriptionCounts {
     channels: i64,
     patterns: i64,
     shards: i64,
 }
 
-impl Subscriptions {
+impl SubscriptionCounts {
     /// Whether there are any, so that messages may come.
     pub fn is_any(&self) -> bool {
-        *self != Subscriptions::default()
+        *self != SubscriptionCounts::default()
     }
 
     /// Notes a confirmation. `count` is the number in it: of channels and patterns together, or of shard
     /// channels.
-    pub fn note(&mut self, kind: SubscriptionKind, count: i64) {
+    pub fn record(&mut self, kind: SubscriptionKind, count: i64) {
         let grown = count.saturating_sub(self.channels + self.patterns);
         match kind {
             SubscriptionKind::Subscribe | SubscriptionKind::Unsubscribe => self.channels += grown,
@@ -54,17 +54,17 @@ mod tests {
 
     #[test]
     fn what_is_unsubscribed_from_without_names_is_what_the_confirmations_told() {
-        let mut subscriptions = Subscriptions::default();
+        let mut subscriptions = SubscriptionCounts::default();
         assert_eq!(
             subscriptions.confirmations(SubscriptionKind::Unsubscribe, 0),
             Some(1)
         );
         // SUBSCRIBE a a b, PSUBSCRIBE c*, SUBSCRIBE b
         for count in [1, 1, 2] {
-            subscriptions.note(SubscriptionKind::Subscribe, count);
+            subscriptions.record(SubscriptionKind::Subscribe, count);
         }
-        subscriptions.note(SubscriptionKind::PatternSubscribe, 3);
-        subscriptions.note(SubscriptionKind::Subscribe, 3);
+        subscriptions.record(SubscriptionKind::PatternSubscribe, 3);
+        subscriptions.record(SubscriptionKind::Subscribe, 3);
         assert_eq!(
             subscriptions.confirmations(SubscriptionKind::Unsubscribe, 0),
             Some(2)
@@ -78,10 +78,10 @@ mod tests {
             Some(1)
         );
         for count in [2, 1] {
-            subscriptions.note(SubscriptionKind::Unsubscribe, count);
+            subscriptions.record(SubscriptionKind::Unsubscribe, count);
         }
         assert!(subscriptions.is_any());
-        subscriptions.note(SubscriptionKind::PatternUnsubscribe, 0);
+        subscriptions.record(SubscriptionKind::PatternUnsubscribe, 0);
         assert!(!subscriptions.is_any());
     }
 }

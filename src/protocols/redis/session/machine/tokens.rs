@@ -5,37 +5,45 @@
 
 use std::sync::Arc;
 
-use super::Machine;
-use super::command::{NotSent, Step};
-use super::context::Context;
-use super::pending::{NamedBy, Naming, QUEUED, ReplyKind};
-use super::profile::{Login, ReplyMode, Transaction};
-use crate::base::{Labels, Reason};
-use crate::decide::rules::redis::{Carrier, Change, Misplaced, NoToken, Place, RedisRules, Unread};
-use crate::decide::rules::{BY_LOCK, Scope};
+use super::RedisMachine;
+use super::command::{NotSent, StageResult};
+use super::context::MachineContext;
+use super::pending::{IdentityChange, IdentityCommand, QUEUED, ReplyKind};
+use super::profile::{ClientLoginState, MultiTransaction, ReplyMode};
+use crate::base::{Reason, TokenLabels};
+use crate::decide::rules::redis::{
+    FencePosition, MisplacedTokenError, NoTokenError, RedisRules, RedisTokenCarrier, TokenChange,
+    TokenTextError,
+};
+use crate::decide::rules::{BY_LOCK, TokenScope};
 use crate::protocols::redis::command::{ConnectionCommand, lower};
 use crate::protocols::redis::credentials::login_in;
-use crate::protocols::redis::error_reply::ErrorReply;
+use crate::protocols::redis::error_reply::RedisRefusal;
 
 /// Why the arguments of a `FENCE` present nothing.
-pub(super) enum BadArguments<'w> {
+pub(super) enum FenceArgumentsError<'w> {
     Empty,
     /// The words behind the token are wrong. This is the error.
     Words(&'static str),
     /// No rule reads this token, or its labels are malformed.
-    Text(&'w [u8], Unread),
+    Text(&'w [u8], TokenTextError),
 }
 
-impl<C: Context> Machine<'_, C> {
+impl<C: MachineContext> RedisMachine<'_, C> {
     /// In a transaction, `FENCE` is answered like a command that the server has queued.
-    pub(super) fn take_fence(&mut self, arguments: &[&[u8]]) -> Step {
+    pub(super) fn take_fence(&mut self, arguments: &[&[u8]]) -> StageResult {
         self.present(arguments)
             .inspect_err(|_| self.profile.abort_transaction())?;
         self.profile.is_holder = true;
-        match self.profile.transaction.as_mut().map(Transaction::count_fence) {
+        match self
+            .profile
+            .transaction
+            .as_mut()
+            .map(MultiTransaction::count_fence)
+        {
             None => Ok(self.answered(b"+OK\r\n")),
             Some(true) => Ok(self.answered(QUEUED)),
-            Some(false) => Err(ErrorReply::new(Reason::BadRequest, TOO_OFTEN).into()),
+            Some(false) => Err(RedisRefusal::new(Reason::BadRequest, TOO_OFTEN).into()),
         }
     }
 
@@ -49,66 +57,70 @@ impl<C: Context> Machine<'_, C> {
         };
         let rules = self.config.rules;
         let transaction = self.profile.transaction.as_ref();
-        let place = transaction.map_or(Place::Outside, Transaction::place);
+        let place = transaction.map_or(FencePosition::Outside, MultiTransaction::place);
         // After a malformed token the connection has none, unless that token was meant for a transaction.
-        let is_for_connection = place == Place::Outside || !rules.has_scope(Scope::Transaction);
+        let is_for_connection = place == FencePosition::Outside || !rules.has_scope(TokenScope::Transaction);
         let change = read_fence(rules, arguments).map_err(|bad| match bad {
-            BadArguments::Empty => NotSent::Error(WRONG_COUNT.into()),
-            BadArguments::Words(error) => {
+            FenceArgumentsError::Empty => NotSent::Error(WRONG_COUNT.into()),
+            FenceArgumentsError::Words(error) => {
                 if is_for_connection {
-                    self.profile.identity.fail(Carrier::Fence);
+                    self.profile.identity.fail(RedisTokenCarrier::Fence);
                 }
                 NotSent::Error(error.into())
             }
-            BadArguments::Text(text, unread) if is_for_connection => {
-                self.refuse_token(Carrier::Fence, text, unread).into()
+            FenceArgumentsError::Text(text, unread) if is_for_connection => {
+                self.refuse_token(RedisTokenCarrier::Fence, text, unread).into()
             }
-            BadArguments::Text(text, unread) => {
-                ErrorReply::new(Reason::MalformedToken, why_unread(text, unread)).into()
+            FenceArgumentsError::Text(text, unread) => {
+                RedisRefusal::new(Reason::MalformedToken, why_unread(text, unread)).into()
             }
         })?;
         let presented = rules.present(&mut self.profile.identity, &change, place);
         presented.map_err(|misplaced| {
-            if misplaced == Misplaced::NoTransaction && self.profile.replies != ReplyMode::On {
+            if misplaced == MisplacedTokenError::NoTransaction && self.profile.replies != ReplyMode::On {
                 // The client doesn't get the error.
-                self.profile.identity.fail(Carrier::Fence);
+                self.profile.identity.fail(RedisTokenCarrier::Fence);
             }
-            let (reason, detail) = misplaced.words();
-            ErrorReply::new(reason, detail).into()
+            let (reason, detail) = misplaced.reason_and_hint();
+            RedisRefusal::new(reason, detail).into()
         })
     }
 
     fn require_enforcing(&mut self) -> Result<(), NotSent> {
         let Some(transaction) = &mut self.profile.transaction else {
-            return Err(ErrorReply::new(Reason::NotAllowed, "send FENCE ENFORCED right after MULTI").into());
+            return Err(
+                RedisRefusal::new(Reason::NotAllowed, "send FENCE ENFORCED right after MULTI").into(),
+            );
         };
         transaction.needs_enforcing = true;
         match self.config.rules.enforces_some_fence() {
             true => Ok(()),
-            false => Err(ErrorReply::new(Reason::NotAllowed, NOT_ENFORCED).into()),
+            false => Err(RedisRefusal::new(Reason::NotAllowed, NOT_ENFORCED).into()),
         }
     }
 
     /// Reads the tokens in a user's name and in a client's name. They count once the server has accepted the names.
     pub(super) fn read_names(
         &mut self,
-        by: NamedBy,
+        by: IdentityCommand,
         user: Option<&[u8]>,
         name: Option<&[u8]>,
         words: &[&[u8]],
     ) -> Result<ReplyKind, NotSent> {
         let checked = user.map_or(Ok(None), |_| self.check_login(words));
         let mut changes = Vec::new();
-        for (carrier, text) in [(Carrier::User, user), (Carrier::Name, name)] {
+        for (carrier, text) in [(RedisTokenCarrier::User, user), (RedisTokenCarrier::Name, name)] {
             match text.map(|text| self.read_name(carrier, text)) {
                 Some(Ok(change)) => changes.push(change),
-                Some(Err(error)) => self.object(error.for_command(&String::from_utf8_lossy(words[0])))?,
+                Some(Err(error)) => {
+                    self.refuse_unless_observing(error.for_command(&String::from_utf8_lossy(words[0])))?
+                }
                 None => {}
             }
         }
         // As after the server's refusal, an older token must not count in place of a refused one.
         let checked = checked.inspect_err(|_| self.refuse_names(&changes))?;
-        Ok(ReplyKind::Naming(Box::new(Naming {
+        Ok(ReplyKind::Naming(Box::new(IdentityChange {
             changes,
             by,
             login: self
@@ -121,21 +133,21 @@ impl<C: Context> Machine<'_, C> {
         })))
     }
 
-    fn read_name(&mut self, carrier: Carrier, text: &[u8]) -> Result<Change, ErrorReply> {
+    fn read_name(&mut self, carrier: RedisTokenCarrier, text: &[u8]) -> Result<TokenChange, RedisRefusal> {
         let rules = self.config.rules;
         let change = rules.read_presented(carrier, text);
         let change = change.map_err(|unread| self.refuse_token(carrier, text, unread))?;
         if change.has_token() && !rules.takes_tokens_of_connections() {
             // Some libraries ignore errors for names.
             self.profile.identity.fail(carrier);
-            let (reason, detail) = Misplaced::NoTransaction.words();
-            return Err(ErrorReply::new(reason, detail));
+            let (reason, detail) = MisplacedTokenError::NoTransaction.reason_and_hint();
+            return Err(RedisRefusal::new(reason, detail));
         }
         self.profile.is_holder |= change.has_token();
         Ok(change)
     }
 
-    pub(super) fn accept_names(&mut self, naming: &Naming) {
+    pub(super) fn accept_names(&mut self, naming: &IdentityChange) {
         for change in &naming.changes {
             self.profile.identity.apply(change);
         }
@@ -143,25 +155,30 @@ impl<C: Context> Machine<'_, C> {
             self.server.login.clone_from(&naming.login);
         }
         if let Some(checked) = &naming.checked {
-            self.profile.login = Login::Accepted(checked.clone());
+            self.profile.login = ClientLoginState::Accepted(checked.clone());
         }
     }
 
-    pub(super) fn refuse_names(&mut self, changes: &[Change]) {
+    pub(super) fn refuse_names(&mut self, changes: &[TokenChange]) {
         for change in changes {
             self.profile.identity.refuse(change);
         }
     }
 
     /// The error for a malformed token of the connection.
-    fn refuse_token(&mut self, carrier: Carrier, text: &[u8], unread: Unread) -> ErrorReply {
+    fn refuse_token(
+        &mut self,
+        carrier: RedisTokenCarrier,
+        text: &[u8],
+        unread: TokenTextError,
+    ) -> RedisRefusal {
         // A client that has turned replies off doesn't get the error.
         match self.profile.replies {
             ReplyMode::On => self.profile.identity.clear(),
             ReplyMode::SkipNext | ReplyMode::Off => self.profile.identity.fail(carrier),
         }
         let detail = why_unread(text, unread) + "; the connection now has no token";
-        ErrorReply::new(Reason::MalformedToken, detail)
+        RedisRefusal::new(Reason::MalformedToken, detail)
     }
 
     /// Finds a token in a command that can't present it. The older token must not count after that.
@@ -181,7 +198,7 @@ impl<C: Context> Machine<'_, C> {
             _ => return Ok(()),
         };
         let is_unread = |user| {
-            let change = rules.read_token(Carrier::User, user);
+            let change = rules.read_token(RedisTokenCarrier::User, user);
             change.is_ok_and(|change| !change.has_token())
         };
         if user.is_some_and(|user| RedisRules::is_meant_as_token(user) && is_unread(user)) {
@@ -189,10 +206,10 @@ impl<C: Context> Machine<'_, C> {
         }
         // A transaction takes no names.
         if self.profile.transaction.is_some() {
-            for (carrier, text) in [(Carrier::User, user), (Carrier::Name, name)] {
+            for (carrier, text) in [(RedisTokenCarrier::User, user), (RedisTokenCarrier::Name, name)] {
                 match text.map(|text| rules.read_token(carrier, text)) {
                     Some(Ok(change)) => self.profile.identity.refuse(&change),
-                    Some(Err(NoToken)) => self.profile.identity.fail(carrier),
+                    Some(Err(NoTokenError)) => self.profile.identity.fail(carrier),
                     None => {}
                 }
             }
@@ -201,26 +218,30 @@ impl<C: Context> Machine<'_, C> {
     }
 
     fn object_to_misplaced(&mut self, command: &[u8]) -> Result<(), NotSent> {
-        self.profile.identity.fail(Carrier::Name);
+        self.profile.identity.fail(RedisTokenCarrier::Name);
         let detail = "no rule reads a token in this place; send it with CLIENT SETNAME or FENCE";
-        let error = ErrorReply::new(Reason::MalformedToken, detail);
-        self.object(error.for_command(&String::from_utf8_lossy(command)))
+        let error = RedisRefusal::new(Reason::MalformedToken, detail);
+        self.refuse_unless_observing(error.for_command(&String::from_utf8_lossy(command)))
     }
 }
 
 /// Reads the arguments of a `FENCE`.
-pub(super) fn read_fence<'w>(rules: &RedisRules, arguments: &[&'w [u8]]) -> Result<Change, BadArguments<'w>> {
+pub(super) fn read_fence<'w>(
+    rules: &RedisRules,
+    arguments: &[&'w [u8]],
+) -> Result<TokenChange, FenceArgumentsError<'w>> {
     let (text, rest) = match arguments {
-        [] => return Err(BadArguments::Empty),
+        [] => return Err(FenceArgumentsError::Empty),
         [first, _, ..] if first.eq_ignore_ascii_case(b"tokens") => (BY_LOCK.as_bytes(), arguments),
         [token, rest @ ..] => (*token, rest),
     };
-    let labels = Labels::read(rest.iter().copied()).ok_or(BadArguments::Words(match rest.len() % 2 {
-        1 => WRONG_COUNT,
-        _ => WRONG_WORDS,
-    }))?;
-    let change = rules.read_labelled(Carrier::Fence, text, labels);
-    change.map_err(|unread| BadArguments::Text(text, unread))
+    let labels =
+        TokenLabels::read(rest.iter().copied()).ok_or(FenceArgumentsError::Words(match rest.len() % 2 {
+            1 => WRONG_COUNT,
+            _ => WRONG_WORDS,
+        }))?;
+    let change = rules.read_labelled(RedisTokenCarrier::Fence, text, labels);
+    change.map_err(|unread| FenceArgumentsError::Text(text, unread))
 }
 
 /// Whether this is `CLIENT SETINFO`, or a `CLIENT SETNAME` with too many words, and has a token.
@@ -233,11 +254,11 @@ fn is_label_with_token(words: &[&[u8]]) -> bool {
         && labels.iter().any(|label| RedisRules::is_meant_as_token(label))
 }
 
-fn why_unread(text: &[u8], unread: Unread) -> String {
+fn why_unread(text: &[u8], unread: TokenTextError) -> String {
     let shown: String = text.escape_ascii().map(char::from).take(60).collect();
     match unread {
-        Unread::Token => format!("{shown:?} contains no token that a rule of this listener reads"),
-        Unread::Locks(why) => why.to_owned(),
+        TokenTextError::Token => format!("{shown:?} contains no token that a rule of this listener reads"),
+        TokenTextError::Locks(why) => why.to_owned(),
     }
 }
 

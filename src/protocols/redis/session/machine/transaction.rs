@@ -12,29 +12,31 @@
 
 use std::mem::take;
 
-use super::command::{Command, Next, NotSent, Request, Role, Stage, Step};
-use super::context::{Context, Denial, Notice};
-use super::input::Disposition;
+use super::command::{
+    AdmissionRequest, CommandRole, CommandStage, CommandState, NotSent, StageOutcome, StageResult,
+};
+use super::context::{FenceDenial, MachineContext, SessionNotice};
+use super::flight::MachineFlight;
+use super::input::CommandDisposition;
 use super::pending::{PendingReply, ReplyKind};
-use super::permit::Permit;
-use super::profile::Transaction;
+use super::profile::MultiTransaction;
 use super::resource::objected;
-use super::server::{Link, Mode, RecordStage};
+use super::server::{RecordStage, ServerConnKind, ServerConnMode};
 use super::tokens::NOT_ENFORCED;
-use super::{End, Machine, RULES_CHANGED};
+use super::{RULES_CHANGED, RedisMachine, RedisSessionEnd};
 use crate::base::Reason;
-use crate::decide::rules::verdict::{Claims, Fault, Objection, Verdict};
-use crate::marks::keeper::Refused;
-use crate::protocols::redis::error_reply::ErrorReply;
-use crate::wire::resp::Frame;
+use crate::decide::rules::verdict::{ObjectionKind, RequestClaims, RuleObjection, Verdict};
+use crate::marks::keeper::AdmissionError;
+use crate::protocols::redis::error_reply::RedisRefusal;
+use crate::wire::resp::ReplySummary;
 
-impl<C: Context> Machine<'_, C> {
+impl<C: MachineContext> RedisMachine<'_, C> {
     /// Whether the commands behind a plain `MULTI` may be taken before its reply has come.
     pub(super) fn may_assume_multi(&self) -> bool {
         let server = &self.server;
         server.takes_multi
-            && server.mode == Mode::Commands
-            && server.link == Link::Open
+            && server.mode == ServerConnMode::Commands
+            && server.conn_kind == ServerConnKind::Open
             && server.record != RecordStage::Asking
             && self.profile.transaction.is_none()
     }
@@ -42,33 +44,33 @@ impl<C: Context> Machine<'_, C> {
     /// Adds a command that the rules let pass. Its claims are in the notes.
     pub(super) fn add_to_transaction(
         &mut self,
-        command: &mut Command<C::Flight>,
+        command: &mut CommandState<C::Flight>,
         name: &str,
         write: bool,
         may_block: bool,
-    ) -> Step {
+    ) -> StageResult {
         if !command.request.resources.is_empty() {
-            self.look(&command.request.resources)?;
+            self.check_tokens(&command.request.resources)?;
         }
         // Only a write that is held gets a flight of its own later.
         if !(write && self.outbox.is_holding()) {
             command.request.resources.clear();
         }
-        let claims = &self.notes.claims;
+        let claims = &self.scratch.claims;
         let transaction = self.profile.transaction.as_mut().expect("the caller has seen it");
         if transaction.needs_enforcing && claims.is_observed() {
-            return Err(ErrorReply::new(Reason::NotAllowed, NOT_ENFORCED).into());
+            return Err(RedisRefusal::new(Reason::NotAllowed, NOT_ENFORCED).into());
         }
         let added = transaction.add(claims, write);
         added.map_err(|objection| objected(objection, &transaction.claims, name))?;
         transaction.may_block |= may_block;
         transaction.is_timed |= take(&mut command.is_timed);
         transaction.exposure |= take(&mut command.exposure);
-        Ok(Next::Go(Stage::Send))
+        Ok(StageOutcome::Go(CommandStage::Send))
     }
 
     /// Gives the verdict on all commands of the transaction together.
-    pub(super) fn judge_exec(&mut self, command: &mut Command<C::Flight>) -> Step {
+    pub(super) fn judge_exec(&mut self, command: &mut CommandState<C::Flight>) -> StageResult {
         let Some(transaction) = &self.profile.transaction else {
             return Err(NotSent::Error("ERR EXEC without MULTI".into()));
         };
@@ -78,52 +80,62 @@ impl<C: Context> Machine<'_, C> {
         if let Some(error) = transaction.abort_error() {
             return Ok(self.discard(error));
         }
-        command.role = Role::Exec {
+        command.role = CommandRole::Exec {
             may_block: transaction.may_block,
         };
         // A transaction ends under the rules that it began with, and a paused client can keep it open for ever.
         let loses_session = self.next_config().is_some_and(|reload| !reload.keeps_session);
         if transaction.write && (loses_session || self.is_renamed()) || self.overrules(transaction.exposure) {
-            return Err(ErrorReply::new(Reason::Draining, RULES_CHANGED).into());
+            return Err(RedisRefusal::new(Reason::Draining, RULES_CHANGED).into());
         }
-        command.request = Request::of(&transaction.claims, transaction.write);
+        command.request = AdmissionRequest::of(&transaction.claims, transaction.write);
         if let Verdict::Refuse(objection) = transaction.claims.verdict() {
             return Err(self
                 .conflict(objection, &transaction.claims, &command.request)
                 .into());
         }
         command.reply = ReplyKind::Exec;
-        command.needs_place = true;
+        command.needs_slot = true;
         command.is_timed = transaction.is_timed;
-        Ok(Next::Go(Stage::Admit))
+        Ok(StageOutcome::Go(CommandStage::Admit))
     }
 
     /// The error for commands whose claims contradict each other.
-    fn conflict(&self, objection: Objection, claims: &Claims, request: &Request) -> ErrorReply {
+    fn conflict(
+        &self,
+        objection: RuleObjection,
+        claims: &RequestClaims,
+        request: &AdmissionRequest,
+    ) -> RedisRefusal {
         // The older of two tokens is stale, because the client itself has presented a newer one.
-        match objection.claim.filter(|_| objection.fault == Fault::TwoTokens) {
+        match objection
+            .claim
+            .filter(|_| objection.kind == ObjectionKind::TwoTokens)
+        {
             Some(index) if let Some(highest) = claims.highest(index) => self.denied(
-                Denial::Refused(Refused::Stale { index, highest }),
+                FenceDenial::Refused(AdmissionError::Stale { index, highest }),
                 &request.resources,
             ),
             _ => objected(objection, claims, "exec"),
         }
     }
 
-    pub(super) fn refuse_exec(&mut self, not_sent: NotSent) -> Next {
-        let answer = match not_sent {
+    pub(super) fn refuse_exec(&mut self, not_sent: NotSent) -> StageOutcome {
+        let own_reply = match not_sent {
             NotSent::Refused(error) => self.error_for(&error.for_command("exec")),
             // The others come only from a client without the server's password.
             _ => Some(b"-NOAUTH Authentication required.\r\n".to_vec()),
         };
-        answer.map_or(Next::Done(Disposition::Answered), |answer| self.discard(answer))
+        own_reply.map_or(StageOutcome::Done(CommandDisposition::Answered), |own_reply| {
+            self.discard(own_reply)
+        })
     }
 
     /// Gives this answer to `EXEC`, and has the server discard the transaction's commands.
-    fn discard(&mut self, answer: Vec<u8>) -> Next {
+    fn discard(&mut self, own_reply: Vec<u8>) -> StageOutcome {
         self.profile.end_transaction();
         self.send_own(ReplyKind::Ignored, &[b"DISCARD"]);
-        self.answered(answer)
+        self.answered(own_reply)
     }
 
     /// `EXEC` is admitted. Lets the held commands go, if each write gets a flight at once.
@@ -146,7 +158,7 @@ impl<C: Context> Machine<'_, C> {
         }
         // Only a request in the outbox can be cut.
         for reply in self.pending.behind_multi() {
-            reply.flight = Permit::unfenced();
+            reply.flight = MachineFlight::unfenced();
         }
     }
 
@@ -163,8 +175,8 @@ impl<C: Context> Machine<'_, C> {
         if was_held {
             self.profile.end_transaction();
             while let Some(next) = self.pending.next_unsent() {
-                let answer = if next.is_for_client(true) { NO_MULTI } else { b"" };
-                self.answer_next(answer.to_vec());
+                let own_reply = if next.is_for_client(true) { NO_MULTI } else { b"" };
+                self.answer_next(own_reply.to_vec());
             }
         }
     }
@@ -174,19 +186,19 @@ impl<C: Context> Machine<'_, C> {
         let mut aborted = None;
         while self.pending.next_unsent().is_some_and(|next| next.in_transaction) {
             self.answer_next(refusal.clone());
-            aborted = Some(Transaction::aborted_by(&refusal));
+            aborted = Some(MultiTransaction::aborted_by(&refusal));
         }
         let next = self.pending.next_unsent();
         if next.is_some_and(|next| matches!(next.kind, ReplyKind::Exec)) {
             self.answer_next(aborted.unwrap_or(refusal));
-            let place = self.outbox.put_first(b"*1\r\n$7\r\nDISCARD\r\n");
-            self.pending.put_first(place);
+            let range = self.outbox.put_first(b"*1\r\n$7\r\nDISCARD\r\n");
+            self.pending.put_first(range);
         }
     }
 
     /// Takes the reply to `EXEC`. After most errors, a server before version 6.2 still has the transaction's commands,
     /// and a later `EXEC` could run them. If one may be on its way, the transaction is in doubt.
-    pub(super) fn check_exec(&mut self, frame: &Frame) -> Result<(), End> {
+    pub(super) fn check_exec(&mut self, frame: &ReplySummary) -> Result<(), RedisSessionEnd> {
         if !frame.is_error() || frame.starts_with(b"-EXECABORT") {
             return Ok(());
         }
@@ -197,8 +209,8 @@ impl<C: Context> Machine<'_, C> {
             .iter()
             .any(|start| frame.starts_with(start.as_bytes()))
         {
-            self.log(Notice::TransactionLeftOpen);
-            return Err(End::Lost(Reason::UpstreamFailed));
+            self.log(SessionNotice::TransactionLeftOpen);
+            return Err(RedisSessionEnd::Lost(Reason::UpstreamFailed));
         }
         Ok(())
     }

@@ -1,46 +1,47 @@
 //! The resources that a connection has used. They tell whether a newer holder has taken all its work.
 
-use super::resource::Resource;
-use crate::decide::rules::redis::Identity;
-use crate::decide::rules::verdict::{Claims, Merged};
+use super::resource::CommandResource;
+use crate::decide::rules::redis::ConnectionTokens;
+use crate::decide::rules::verdict::{MergedClaim, RequestClaims};
 
 /// A connection that has used more resources never counts as overtaken.
 const RESOURCES_MAX: usize = 4;
 
 /// What a connection has used.
 #[derive(Default)]
-pub(crate) struct Used {
+pub(crate) struct UsedResources {
     /// Each with the latest token that was presented for it.
-    resources: Vec<Resource>,
+    resources: Vec<CommandResource>,
     /// The connection's tokens when `resources` changed last.
-    identity: Identity,
+    identity: ConnectionTokens,
     /// The connection has work that `resources` doesn't show.
     has_more: bool,
 }
 
-impl Used {
+impl UsedResources {
     #[inline]
-    pub(super) fn note(&mut self, claim: &Merged<'_>, identity: &Identity) {
+    pub(super) fn record(&mut self, claim: &MergedClaim<'_>, identity: &ConnectionTokens) {
         if !self.has_more && !self.resources.iter().any(|resource| resource.is(claim)) {
             self.add(claim, identity);
         }
     }
 
     /// Notes the claims of a command, also if its token is stale.
-    pub(super) fn note_all(&mut self, claims: &Claims, identity: &Identity) {
+    pub(super) fn record_all(&mut self, claims: &RequestClaims, identity: &ConnectionTokens) {
         // A transaction's token shows that holders share the connection. A rule that observes must close nothing.
         self.has_more |= identity.is_of_transaction() || claims.is_observed();
         if !self.has_more {
-            claims.enforced().for_each(|claim| self.note(&claim, identity));
+            claims.enforced().for_each(|claim| self.record(&claim, identity));
         }
     }
 
     #[cold]
-    fn add(&mut self, claim: &Merged<'_>, identity: &Identity) {
-        let new = Resource::of(claim);
-        self.resources.retain(|known| known.ask().name != new.ask().name);
+    fn add(&mut self, claim: &MergedClaim<'_>, identity: &ConnectionTokens) {
+        let new = CommandResource::of(claim);
+        self.resources
+            .retain(|known| known.as_claim().name != new.as_claim().name);
         if self.resources.len() == RESOURCES_MAX {
-            *self = Used::default();
+            *self = UsedResources::default();
             self.has_more = true;
             return;
         }
@@ -50,7 +51,7 @@ impl Used {
     }
 
     /// The last resources that the connection has used with these tokens, if it has used only a few. The latest is at the end.
-    pub fn latest(&self, identity: &Identity) -> &[Resource] {
+    pub fn latest(&self, identity: &ConnectionTokens) -> &[CommandResource] {
         match identity.has_tokens_of(&self.identity) {
             true => &self.resources,
             false => &[],
@@ -58,7 +59,7 @@ impl Used {
     }
 
     /// The same, if they are all its work.
-    pub fn all(&self, identity: &Identity) -> &[Resource] {
+    pub fn all(&self, identity: &ConnectionTokens) -> &[CommandResource] {
         if self.has_more { &[] } else { self.latest(identity) }
     }
 }

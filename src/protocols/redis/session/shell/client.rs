@@ -6,33 +6,33 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 
-use super::late::LateReplies;
-use super::memory::{Backlog, Reservation};
-use crate::base::Buf;
+use super::deferred::DeferredReplies;
+use super::memory::{CommandBacklog, MemoryReservation};
+use crate::base::ByteBuf;
 use crate::base::buf::BUF_MAX;
-use crate::net::{Alarm, Stream, linger};
-use crate::protocols::redis::Gate;
-use crate::protocols::redis::nodes::{Translated, translate};
-use crate::protocols::redis::session::machine::{Input, Presence, Progress};
-use crate::wire::resp::addresses::Piece;
+use crate::net::{DeadlineTimer, NetStream, linger};
+use crate::protocols::redis::RedisGate;
+use crate::protocols::redis::nodes::{TranslatedValue, translate};
+use crate::protocols::redis::session::machine::{ClientPresence, CommandInput, InputMode};
+use crate::wire::resp::addresses::ReplyPiece;
 
-pub(super) struct Client {
-    pub stream: Stream,
-    replies: Buf,
+pub(super) struct RedisClientSocket {
+    pub stream: NetStream,
+    replies: ByteBuf,
     /// The replies behind them, which are not ready.
-    late: Option<Box<LateReplies>>,
+    deferred: Option<Box<DeferredReplies>>,
     /// The bytes that have come behind the machine's input.
-    pub backlog: Option<Box<Backlog>>,
+    pub backlog: Option<Box<CommandBacklog>>,
     /// The memory that it has borrowed for a large command or transaction.
-    pub reservation: Option<Box<Reservation>>,
+    pub reservation: Option<Box<MemoryReservation>>,
 }
 
-impl Client {
-    pub fn new(stream: Stream) -> Client {
-        Client {
+impl RedisClientSocket {
+    pub fn new(stream: NetStream) -> RedisClientSocket {
+        RedisClientSocket {
             stream,
-            replies: Buf::default(),
-            late: None,
+            replies: ByteBuf::default(),
+            deferred: None,
             backlog: None,
             reservation: None,
         }
@@ -40,7 +40,7 @@ impl Client {
 
     /// Reads, if there is room. True if bytes or an end have come.
     #[inline]
-    pub fn read(&mut self, input: &mut Input) -> bool {
+    pub fn read(&mut self, input: &mut CommandInput) -> bool {
         let mut has_come = false;
         // Until the socket has no more, so that a whole pipeline leaves by one system call.
         while input.wants_bytes() {
@@ -54,7 +54,7 @@ impl Client {
             match read {
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                Err(_broken) => input.presence = Presence::Gone,
+                Err(_broken) => input.presence = ClientPresence::Gone,
             }
             has_come = true;
             if is_from_socket && !input.is_full() {
@@ -71,21 +71,23 @@ impl Client {
     /// Whether the budget has run out, and this connection has to give up its part.
     #[inline]
     pub fn is_evicted(&self) -> bool {
-        self.backlog.as_deref().is_some_and(Backlog::is_evicted)
+        self.backlog.as_deref().is_some_and(CommandBacklog::is_evicted)
     }
 
     // ---- replies
 
     /// Takes the machine's bytes for the client. The addresses of servers in them become those of their listeners.
     #[inline]
-    pub fn recipient(&mut self, gate: &Gate, is_gone: bool) -> impl FnMut(Piece<'_>) {
+    pub fn recipient(&mut self, gate: &RedisGate, is_gone: bool) -> impl FnMut(ReplyPiece<'_>) {
         move |piece| match piece {
             _ if is_gone => {}
-            Piece::Plain(bytes) => self.reply(bytes),
-            Piece::Listing(listing, value) => {
+            ReplyPiece::Plain(bytes) => self.reply(bytes),
+            ReplyPiece::Listing(listing, value) => {
                 match translate(gate, self.stream.local_address(), listing, value) {
-                    Translated::Now(value) => self.reply(&value),
-                    Translated::Later(value) => self.late.get_or_insert_default().push_awaited(value),
+                    TranslatedValue::Now(value) => self.reply(&value),
+                    TranslatedValue::Later(value) => {
+                        self.deferred.get_or_insert_default().push_awaited(value)
+                    }
                 }
             }
         }
@@ -93,33 +95,34 @@ impl Client {
 
     #[inline]
     pub fn reply(&mut self, bytes: &[u8]) {
-        match &mut self.late {
+        match &mut self.deferred {
             None => {
                 self.replies.take_spare();
                 self.replies.end().extend_from_slice(bytes);
             }
-            Some(late) => late.push(bytes),
+            Some(deferred) => deferred.push(bytes),
         }
     }
 
     /// Whether there is room for more replies.
     #[inline]
     pub fn takes_replies(&self) -> bool {
-        let late = self.late.as_deref().map_or(0, LateReplies::bytes_max);
-        self.replies.len() + late < REPLIES_BYTES_MAX
+        let deferred = self.deferred.as_deref().map_or(0, DeferredReplies::bytes_max);
+        self.replies.len() + deferred < REPLIES_BYTES_MAX
     }
 
     /// Whether no replies wait.
     #[inline]
     pub fn has_all_replies(&self) -> bool {
-        self.replies.is_empty() && self.late.is_none()
+        self.replies.is_empty() && self.deferred.is_none()
     }
 
     /// Writes replies to the socket. True if it took some bytes.
     #[inline]
     pub fn write(&mut self) -> io::Result<bool> {
         let mut moved = false;
-        self.late.take_if(|late| late.take_ready(self.replies.end()));
+        self.deferred
+            .take_if(|deferred| deferred.take_ready(self.replies.end()));
         while !self.replies.is_empty() {
             match self.stream.try_write(self.replies.filled()) {
                 Ok(taken) => self.replies.consume(taken),
@@ -133,15 +136,17 @@ impl Client {
     }
 
     pub fn drop_replies(&mut self) {
-        self.replies = Buf::default();
-        self.late = None;
+        self.replies = ByteBuf::default();
+        self.deferred = None;
     }
 
     /// Whether the socket takes replies that wait, or, with `reads`, has something for the input. If not, this task
     /// is woken once that changes.
-    pub fn is_ready(&self, input: &Input, reads: bool, cx: &mut Context<'_>) -> bool {
+    pub fn is_ready(&self, input: &CommandInput, reads: bool, cx: &mut Context<'_>) -> bool {
         let reads = reads && input.wants_bytes();
-        self.late.as_ref().is_some_and(|late| late.is_ready(cx))
+        self.deferred
+            .as_ref()
+            .is_some_and(|deferred| deferred.is_ready(cx))
             || !self.replies.is_empty() && self.stream.poll_write_ready(cx).is_ready()
             || reads && self.stream.poll_read_ready(cx).is_ready()
             || (self.backlog.as_ref()).is_some_and(|backlog| backlog.is_ready(&self.stream, reads, cx))
@@ -169,23 +174,23 @@ impl Client {
             }
             // The client may send its whole pipeline before it reads.
             let _discarded = self.stream.try_discard(&mut Vec::with_capacity(BUF_MAX));
-            sleep(LOOK_AGAIN).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Closes the connection in a stop. A pool doesn't close its side of an idle connection, so this waits only briefly.
-    pub async fn dismiss(self, alarm: &mut Alarm) {
+    pub async fn close_for_shutdown(self, alarm: &mut DeadlineTimer) {
         linger::close_within(self.stream, alarm, DISMISSAL_MAX).await;
     }
 
     /// Closes the connection of a client that may still be sending. Closing it at once would cause a reset,
     /// and the client would lose its last reply.
-    pub async fn linger(self, input: &Input, alarm: &mut Alarm) {
+    pub async fn linger(self, input: &CommandInput, alarm: &mut DeadlineTimer) {
         match input.progress {
             _ if input.has_ended() => self.stream.close(),
-            Progress::Commands => linger::close_within(self.stream, alarm, LINGER).await,
+            InputMode::Commands => linger::close_within(self.stream, alarm, LINGER).await,
             // It may send the rest of a large value before it reads.
-            Progress::Streaming | Progress::Skipping => linger::close(self.stream, alarm).await,
+            InputMode::Streaming | InputMode::Skipping => linger::close(self.stream, alarm).await,
         }
     }
 }
@@ -195,5 +200,5 @@ const REPLIES_BYTES_MAX: usize = 256 * 1024;
 /// How long a client may go on sending before it must have read that its connection has ended.
 const LINGER: Duration = Duration::from_secs(2);
 /// The kernel wakes no task for an acknowledgement.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const DISMISSAL_MAX: Duration = Duration::from_millis(100);

@@ -3,24 +3,24 @@
 use std::time::Instant;
 
 use super::context::lose;
-use super::{Env, Shell};
+use super::{RedisShell, SessionEnv};
 use crate::base::Reason;
 use crate::clients::redis::OUTAGE_PUSH;
-use crate::gate::Phase;
+use crate::gate::ListenerPhase;
 use crate::observe::paced;
-use crate::protocols::redis::session::machine::{End, Presence};
+use crate::protocols::redis::session::machine::{ClientPresence, RedisSessionEnd};
 
-impl Shell<'_> {
+impl RedisShell<'_> {
     /// Closes both connections.
-    pub(super) async fn close(mut self, end: End) {
-        let Env { gate, peer, .. } = self.env;
+    pub(super) async fn close(mut self, end: RedisSessionEnd) {
+        let SessionEnv { gate, peer, .. } = self.env;
         let machine = &mut self.machine;
         match end {
-            End::Lost(Reason::UpstreamTimeout) => machine.on_timeout(Instant::now()),
-            End::Order if let Some(line) = machine.outage_to_push() => {
+            RedisSessionEnd::Lost(Reason::UpstreamTimeout) => machine.on_timeout(Instant::now()),
+            RedisSessionEnd::Graceful if let Some(line) = machine.outage_to_push() => {
                 self.client.reply(&[OUTAGE_PUSH.as_bytes(), line].concat());
             }
-            End::Unblocked => {
+            RedisSessionEnd::Unblocked => {
                 let _best_effort = self.client.write();
                 self.env
                     .log_close("another client has unblocked its command, which may still run");
@@ -29,16 +29,17 @@ impl Shell<'_> {
         }
         // A stream of messages has no end.
         let delivery_timeout = match machine.only_listens() {
-            true => Phase::MOMENT,
+            true => ListenerPhase::SHORT_GRACE,
             false => gate.settings.keys.upstream.response_timeout,
         };
         // The server's connection is closed before the flights end, so that no rest of a write is sent after that.
-        self.server
-            .close(end == End::Order && machine.pending.is_empty() && !machine.outbox.has_ended());
+        self.server.close(
+            end == RedisSessionEnd::Graceful && machine.pending.is_empty() && !machine.outbox.has_ended(),
+        );
         let failure = match end {
-            End::Order | End::Gone | End::Replaced => None,
-            End::Lost(reason) => Some(reason),
-            End::Unblocked => Some(Reason::UpstreamFailed),
+            RedisSessionEnd::Graceful | RedisSessionEnd::ClientGone | RedisSessionEnd::Replaced => None,
+            RedisSessionEnd::Lost(reason) => Some(reason),
+            RedisSessionEnd::Unblocked => Some(Reason::UpstreamFailed),
         };
         let reason = failure.map_or("given-up", Reason::as_str);
         let mut recorded = self.record.into_recorded();
@@ -53,16 +54,20 @@ impl Shell<'_> {
         drop(self.open);
         drop(self.loans);
 
-        let is_gone = end == End::Gone || machine.input.presence == Presence::Gone;
+        let is_gone = end == RedisSessionEnd::ClientGone || machine.input.presence == ClientPresence::Gone;
         let delivers = self.env.disconnects_in_outages() && !is_gone;
         if delivers {
             self.client.deliver(delivery_timeout).await;
         }
         match end {
-            End::Order if delivers && gate.phase.is_closed() => self.client.dismiss(&mut self.alarm).await,
-            End::Order if machine.is_ending() => self.client.linger(&machine.input, &mut self.alarm).await,
-            End::Order | End::Replaced => self.client.stream.close(),
-            End::Gone | End::Lost(_) | End::Unblocked => {
+            RedisSessionEnd::Graceful if delivers && gate.phase.is_closed() => {
+                self.client.close_for_shutdown(&mut self.alarm).await
+            }
+            RedisSessionEnd::Graceful if machine.is_ending() => {
+                self.client.linger(&machine.input, &mut self.alarm).await
+            }
+            RedisSessionEnd::Graceful | RedisSessionEnd::Replaced => self.client.stream.close(),
+            RedisSessionEnd::ClientGone | RedisSessionEnd::Lost(_) | RedisSessionEnd::Unblocked => {
                 if let Some(failure) = failure {
                     gate.upstream_failures().count(failure);
                     paced!(

@@ -1,37 +1,41 @@
-//! The machine's [`Context`] in a running gate.
+//! The machine's [`MachineContext`] in a running gate.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{self, Poll};
 use std::time::Instant;
 
-use super::env::Env;
-use crate::decide::rules::redis::{Act, Key};
-use crate::decide::rules::verdict::{Claims, Merged};
+use super::env::SessionEnv;
+use crate::decide::rules::redis::{CommandKey, RedisRuleInput};
+use crate::decide::rules::verdict::{MergedClaim, RequestClaims};
 use crate::gate::LoginFailure;
 use crate::gate::admission::{self, Refusal};
-use crate::marks::keeper::{Begun, Cut, Flight, LapseWaiter, Lost, Recorded, Refused, Work};
-use crate::observe::Decision;
-use crate::protocols::redis::Gate;
-use crate::protocols::redis::credentials::{LoggedIn, User};
-use crate::protocols::redis::session::machine::{Context, Denial, Event, Permit, Profile, Resource, asks};
+use crate::marks::keeper::{
+    AdmissionError, ExpiryWaiter, Flight, FlightCut, LostResponse, RecordedSession, StartedRaise, WorkKind,
+};
+use crate::observe::RequestDecision;
+use crate::protocols::redis::RedisGate;
+use crate::protocols::redis::credentials::{CheckedRedisLogin, RedisUser};
+use crate::protocols::redis::session::machine::{
+    ClientProfile, CommandResource, FenceDenial, MachineContext, MachineEvent, MachineFlight, claims_of,
+};
 use crate::wire::resp::write_command;
 
-pub(super) struct GateContext<'a> {
-    env: Env<'a>,
+pub(super) struct ShellContext<'a> {
+    env: SessionEnv<'a>,
     /// Wakes this task when this instance ceases to be the owner. It is set with the first fenced request.
-    ownership: Option<LapseWaiter>,
+    ownership: Option<ExpiryWaiter>,
     pub ahead: RaisedAhead,
 }
 
 /// The raises that were started before their commands' turn, by the commands' numbers. A join counts too, and shows only
 /// later whether it raises.
 #[derive(Default)]
-pub(super) struct RaisedAhead(BTreeMap<u64, Begun>);
+pub(super) struct RaisedAhead(BTreeMap<u64, StartedRaise>);
 
-impl<'a> GateContext<'a> {
-    pub fn new(env: Env<'a>) -> Self {
-        GateContext {
+impl<'a> ShellContext<'a> {
+    pub fn new(env: SessionEnv<'a>) -> Self {
+        ShellContext {
             env,
             ownership: None,
             ahead: RaisedAhead::default(),
@@ -42,25 +46,25 @@ impl<'a> GateContext<'a> {
     #[inline]
     pub fn watch_ownership<'f>(&mut self, mut flights: impl Iterator<Item = &'f Flight<'f>>) {
         if self.ownership.is_none() && self.env.keeper.is_leased() {
-            self.ownership = flights.find_map(Flight::lapse_waiter);
+            self.ownership = flights.find_map(Flight::expiry_waiter);
         }
     }
 
     /// Ready if this instance has ceased to be the owner while something fenced was under way.
     #[inline]
-    pub fn poll_lapsed(&mut self, cx: &mut task::Context<'_>) -> Poll<()> {
+    pub fn poll_expired(&mut self, cx: &mut task::Context<'_>) -> Poll<()> {
         self.ownership
             .as_mut()
-            .map_or(Poll::Pending, |waiter| waiter.poll_lapsed(cx))
+            .map_or(Poll::Pending, |waiter| waiter.poll_expired(cx))
     }
 }
 
-impl<'a> Context for GateContext<'a> {
+impl<'a> MachineContext for ShellContext<'a> {
     type Flight = Flight<'a>;
 
-    fn admit(&mut self, resources: &[Resource], write: bool) -> Option<Flight<'a>> {
+    fn admit(&mut self, resources: &[CommandResource], write: bool) -> Option<Flight<'a>> {
         let access = |index: usize| resources[index].access();
-        let flight = admission::at_once(self.env.keeper, &asks(resources), write, access)?;
+        let flight = admission::try_fast_path(self.env.keeper, &claims_of(resources), write, access)?;
         Some(flight.settles_after(self.env.settle_after()))
     }
 
@@ -68,50 +72,52 @@ impl<'a> Context for GateContext<'a> {
     fn admit_into(
         &mut self,
         flight: &mut Flight<'a>,
-        claim: Merged<'_>,
+        claim: MergedClaim<'_>,
         write: bool,
         before: Option<&Flight<'a>>,
     ) -> bool {
         flight.set_settle_after(self.env.settle_after());
-        admission::at_once_into(flight, self.env.keeper, claim, write, before)
+        admission::try_fast_path_into(flight, self.env.keeper, claim, write, before)
     }
 
-    fn look(&self, resources: &[Resource]) -> Option<Refused> {
-        self.env.keeper.look(&asks(resources))
+    fn check_tokens(&self, resources: &[CommandResource]) -> Option<AdmissionError> {
+        self.env.keeper.check_claims(&claims_of(resources))
     }
 
-    fn describe(&self, denial: Denial, resources: &[Resource]) -> Refusal {
+    fn describe(&self, denial: FenceDenial, resources: &[CommandResource]) -> Refusal {
         match denial {
-            Denial::Refused(refused) => Refusal::refused(refused, &asks(resources), self.env.keeper),
-            Denial::Cut(cut) => Refusal::cut(cut, &asks(resources), self.env.keeper),
+            FenceDenial::Refused(refused) => {
+                Refusal::refused(refused, &claims_of(resources), self.env.keeper)
+            }
+            FenceDenial::Cut(cut) => Refusal::cut(cut, &claims_of(resources), self.env.keeper),
         }
     }
 
     fn is_recovering(&self, resource: &str) -> bool {
-        !self.env.keeper.hold_left().is_zero() || self.env.keeper.awaited(resource).is_some()
+        !self.env.keeper.recovery_wait_left().is_zero() || self.env.keeper.blocker_of(resource).is_some()
     }
 
     fn has_new_keeper(&self) -> bool {
         !Arc::ptr_eq(&self.env.gate.current_keeper.get(), self.env.keeper)
     }
 
-    fn leave_in_doubt(&mut self, flight: Flight<'a>, resources: &[Resource]) -> Instant {
-        let Env { gate, keeper, .. } = self.env;
-        let names = resources.iter().map(|resource| resource.ask().name);
+    fn leave_in_doubt(&mut self, flight: Flight<'a>, resources: &[CommandResource]) -> Instant {
+        let SessionEnv { gate, keeper, .. } = self.env;
+        let names = resources.iter().map(|resource| resource.as_claim().name);
         let why = "a module can go on with it in a thread".into();
-        keeper.tell_interrupted(&gate.listener.name, names, gate.settle_after(), &why);
+        keeper.report_interrupted(&gate.listener.name, names, gate.settle_after(), &why);
         lose(gate, flight, resources, "interrupted", None);
         Instant::now() + gate.settle_after()
     }
 
-    fn check_login(&self, user: Option<User>, reports: bool) -> Option<LoggedIn> {
+    fn check_login(&self, user: Option<RedisUser>, reports: bool) -> Option<CheckedRedisLogin> {
         let gate = self.env.gate;
         let checked = user.ok_or(LoginFailure::Unknown).and_then(|user| {
-            let client = Arc::clone(gate.client_with(&user.login())?);
-            Ok(LoggedIn { client, user })
+            let client = Arc::clone(gate.find_client(&user.login())?);
+            Ok(CheckedRedisLogin { client, user })
         });
         if let (Err(failure), true) = (&checked, reports) {
-            gate.note_failed_login(*failure, self.env.peer.ip);
+            gate.record_failed_login(*failure, self.env.peer.ip);
         }
         checked.ok()
     }
@@ -126,21 +132,21 @@ impl<'a> Context for GateContext<'a> {
     #[inline]
     fn report_command<'k>(
         &mut self,
-        act: &Act<'_>,
-        keys: impl Iterator<Item = Key<'k>> + Clone,
-        claims: &Claims,
-        profile: &Profile,
+        act: &RedisRuleInput<'_>,
+        keys: impl Iterator<Item = CommandKey<'k>> + Clone,
+        claims: &RequestClaims,
+        profile: &ClientProfile,
         passes: bool,
     ) {
         self.env.count_command(act, keys, claims, profile, passes);
     }
 
     #[inline(always)]
-    fn report(&mut self, event: Event<'_>) {
+    fn report(&mut self, event: MachineEvent<'_>) {
         let env = &self.env;
         let gate = env.gate;
         match event {
-            Event::Refused {
+            MachineEvent::Refused {
                 error,
                 profile,
                 is_observed,
@@ -149,7 +155,7 @@ impl<'a> Context for GateContext<'a> {
                     .count_refused(error.refusal.reason, is_observed);
                 env.log_refusal(error, is_observed, profile);
             }
-            Event::Admitted {
+            MachineEvent::Admitted {
                 resources,
                 number,
                 has_raised,
@@ -157,18 +163,22 @@ impl<'a> Context for GateContext<'a> {
                 let has_raised_ahead = number.is_some_and(|number| self.ahead.finish(number));
                 env.count_admitted(resources, has_raised || has_raised_ahead);
             }
-            Event::AdmittedUsual {
+            MachineEvent::AdmittedUsual {
                 rule,
                 has_token,
                 count,
             } => match has_token {
-                true => gate.decisions(Some(rule)).count_many(Decision::Admitted, count),
+                true => gate
+                    .decisions(Some(rule))
+                    .count_many(RequestDecision::Admitted, count),
                 false => gate.decisions(Some(rule)).count_many_unfenced(count),
             },
-            Event::Answered { writes, took } => gate.metrics.upstream_seconds.observe_many(took, writes),
-            Event::TimeWithoutProof { writes, took } => gate.check_duration(writes, took, env.peer.ip),
-            Event::TimeWithoutFence(took) => gate.traffic.note_write_time(took),
-            Event::Notice(notice) => env.log(&notice),
+            MachineEvent::Answered { writes, took } => {
+                gate.metrics.upstream_seconds.observe_many(took, writes)
+            }
+            MachineEvent::TimeWithoutProof { writes, took } => gate.check_duration(writes, took, env.peer.ip),
+            MachineEvent::TimeWithoutFence(took) => gate.traffic.record_write_time(took),
+            MachineEvent::Notice(notice) => env.log(&notice),
         }
     }
 }
@@ -178,7 +188,7 @@ impl RaisedAhead {
         self.0.is_empty()
     }
 
-    pub fn insert(&mut self, number: u64, begun: Begun) {
+    pub fn insert(&mut self, number: u64, begun: StartedRaise) {
         let earlier = self.0.get(&number);
         if earlier.is_none_or(|earlier| begun.may_raise() && !earlier.has_raised()) {
             self.0.insert(number, begun);
@@ -190,7 +200,7 @@ impl RaisedAhead {
         while let Some(first) = self.0.first_entry().filter(|first| *first.key() < present) {
             first.remove();
         }
-        self.0.get(&present).is_some_and(Begun::has_raised)
+        self.0.get(&present).is_some_and(StartedRaise::has_raised)
     }
 
     /// The same, and it forgets the present command too.
@@ -203,36 +213,36 @@ impl RaisedAhead {
 
 /// A write that was sent is in doubt from now on. With a `session`, proof can end the doubt.
 pub(super) fn lose(
-    gate: &Gate,
+    gate: &RedisGate,
     flight: Flight<'_>,
-    resources: &[Resource],
+    resources: &[CommandResource],
     reason: &'static str,
-    session: Option<&mut Recorded>,
+    session: Option<&mut RecordedSession>,
 ) {
-    let lost = Lost {
+    let lost = LostResponse {
         reason,
         listener: &gate.listener.name,
         rule: resources.first().map(|first| gate.rule_name(first.rule())),
         resource: &|index| {
-            let ask = resources.get(index)?.ask();
-            Some((ask.name, ask.format))
+            let resource_claim = resources.get(index)?.as_claim();
+            Some((resource_claim.name, resource_claim.format))
         },
     };
     let flight = flight.settles_after(gate.settle_after());
-    match session.filter(|_| gate.is_still(|settings| settings.keys.upstream.proof)) {
+    match session.filter(|_| gate.holds_across_reloads(|settings| settings.keys.upstream.proof)) {
         Some(session) => flight.lose_in(session, &lost),
         None => flight.lose_known(&lost),
     }
 }
 
-impl Permit for Flight<'_> {
+impl MachineFlight for Flight<'_> {
     #[inline(always)]
     fn unfenced() -> Self {
         Flight::unfenced()
     }
 
     fn twin(&self) -> Self {
-        Flight::twin(self)
+        Flight::duplicate(self)
     }
 
     #[inline]
@@ -248,12 +258,12 @@ impl Permit for Flight<'_> {
         Flight::is_current(self)
     }
 
-    fn cut(&self) -> Cut {
+    fn cut(&self) -> FlightCut {
         Flight::cut(self)
     }
 
     fn count_as_idle(&mut self) {
-        self.count_as(Work::IdleWrite);
+        self.count_as(WorkKind::IdleWrite);
     }
 
     #[inline]

@@ -2,38 +2,38 @@
 
 use smallvec::SmallVec;
 
-use super::env::Env;
+use super::env::SessionEnv;
 use crate::base::Reason;
-use crate::decide::rules::redis::{Act, Key};
-use crate::decide::rules::verdict::{Claims, Verdict};
+use crate::decide::rules::redis::{CommandKey, RedisRuleInput};
+use crate::decide::rules::verdict::{RequestClaims, Verdict};
 use crate::gate::{OUTDATED, admission};
-use crate::observe::recent::traffic::{Shaped, Subject};
-use crate::observe::{CutReason, Decision, events, paced};
-use crate::protocols::redis::error_reply::ErrorReply;
-use crate::protocols::redis::session::machine::{Notice, Profile, Resource};
-use crate::wire::login::Flaw;
+use crate::observe::recent::traffic::{RequestSubject, ShapedText};
+use crate::observe::{CutReason, RequestDecision, events, paced};
+use crate::protocols::redis::error_reply::RedisRefusal;
+use crate::protocols::redis::session::machine::{ClientProfile, CommandResource, SessionNotice};
+use crate::wire::login::HttpLoginError;
 
-impl<'a> Env<'a> {
+impl<'a> SessionEnv<'a> {
     /// Counts what the rules have found in a command, whether it `passes` or is refused.
     #[inline]
     pub(super) fn count_command<'k>(
         &self,
-        act: &Act<'_>,
-        keys: impl Iterator<Item = Key<'k>> + Clone,
-        claims: &Claims,
-        profile: &Profile,
+        act: &RedisRuleInput<'_>,
+        keys: impl Iterator<Item = CommandKey<'k>> + Clone,
+        claims: &RequestClaims,
+        profile: &ClientProfile,
         passes: bool,
     ) {
         let gate = self.gate;
         if passes && claims.verdict() == Verdict::Pass {
-            gate.decisions(claims.rule()).count(Decision::Passed);
+            gate.decisions(claims.rule()).count(RequestDecision::Passed);
             if claims.writes_unmatched() {
                 gate.decisions(None).count_unfenced();
             }
         }
         if passes && claims.is_uncompared() && act.identity.carries_token() {
             let warnings = &gate.decisions(None).warnings;
-            let sample = warnings.sample(|| self.rules().miss(act, keys.clone(), claims));
+            let sample = warnings.sample(|| self.rules().near_miss(act, keys.clone(), claims));
             warnings.passed(sample, self.peer.ip);
         }
         if self.counts(claims, act.write) {
@@ -46,13 +46,13 @@ impl<'a> Env<'a> {
 
     /// Counts a command that is let through: as a decision of the first of its rules, and as unfenced
     /// for each rule whose token it lacks.
-    pub(super) fn count_admitted(&self, resources: &[Resource], has_raised: bool) {
-        let decision = match (has_raised, resources.iter().any(Resource::has_token)) {
-            (true, _) => Decision::Raised,
-            (false, true) => Decision::Admitted,
-            (false, false) => Decision::Passed,
+    pub(super) fn count_admitted(&self, resources: &[CommandResource], has_raised: bool) {
+        let decision = match (has_raised, resources.iter().any(CommandResource::has_token)) {
+            (true, _) => RequestDecision::Raised,
+            (false, true) => RequestDecision::Admitted,
+            (false, false) => RequestDecision::Passed,
         };
-        let first_rule = resources.iter().map(Resource::rule).min();
+        let first_rule = resources.iter().map(CommandResource::rule).min();
         self.gate.decisions(first_rule).count(decision);
         let mut lacking = SmallVec::<[usize; 4]>::new();
         for resource in resources.iter().filter(|resource| !resource.has_token()) {
@@ -67,20 +67,20 @@ impl<'a> Env<'a> {
     #[inline(never)]
     fn observe<'k>(
         &self,
-        act: &Act<'_>,
-        keys: impl Iterator<Item = Key<'k>> + Clone,
-        claims: &Claims,
-        profile: &Profile,
+        act: &RedisRuleInput<'_>,
+        keys: impl Iterator<Item = CommandKey<'k>> + Clone,
+        claims: &RequestClaims,
+        profile: &ClientProfile,
     ) -> bool {
-        let Env { gate, keeper, .. } = *self;
-        gate.traffic.note_resources(claims);
+        let SessionEnv { gate, keeper, .. } = *self;
+        gate.traffic.record_resources(claims);
         let mut would_refuse = false;
         for observer in claims.observers() {
             let Some(refusal) = admission::observe(keeper, claims, observer, gate.decisions(observer.rule))
             else {
                 continue;
             };
-            let mut error = ErrorReply::by(observer.rule, refusal).for_command(act.name);
+            let mut error = RedisRefusal::by(observer.rule, refusal).for_command(act.name);
             error.write = act.write;
             error.has_undeclared_keys = act.undeclared;
             if error.refusal.resource.is_none() {
@@ -94,9 +94,9 @@ impl<'a> Env<'a> {
     }
 
     /// `observed`: the rule only observes, and the command goes on.
-    pub(super) fn log_refusal(&self, error: &ErrorReply, observed: bool, profile: &Profile) {
-        let Env { gate, keeper, .. } = *self;
-        let event = events::Refusal {
+    pub(super) fn log_refusal(&self, error: &RedisRefusal, observed: bool, profile: &ClientProfile) {
+        let SessionEnv { gate, keeper, .. } = *self;
+        let event = events::RefusalDetails {
             rule: error.rule.map(|rule| gate.rule_name(rule)),
             observed,
             command: error.command.as_deref(),
@@ -109,28 +109,32 @@ impl<'a> Env<'a> {
     }
 
     #[cold]
-    pub(super) fn log(&self, notice: &Notice) {
+    pub(super) fn log(&self, notice: &SessionNotice) {
         let listener = self.listener();
         let client = self.peer.ip;
         match notice {
-            Notice::CommandWithoutLogin => self.gate.note_failed_login(Flaw::Missing.into(), client),
-            Notice::CommandOfReplica => {
+            SessionNotice::CommandWithoutLogin => self
+                .gate
+                .record_failed_login(HttpLoginError::Missing.into(), client),
+            SessionNotice::CommandOfReplica => {
                 paced!(info, listener, %client, "a replica sent a command; its connection ends")
             }
-            Notice::Outdated => self.log_close(OUTDATED),
-            Notice::DelaysReload => self.log_close("it reads no replies, and a reload waits for its write"),
-            Notice::DelaysHolder => CutReason::DelaysHolder.log(listener, client),
-            Notice::UnreadableReply(error) => paced!(warn, %error, "the store's reply can't be read"),
-            Notice::TransactionMismatch => paced!(
+            SessionNotice::Outdated => self.log_close(OUTDATED),
+            SessionNotice::DelaysReload => {
+                self.log_close("it reads no replies, and a reload waits for its write")
+            }
+            SessionNotice::DelaysHolder => CutReason::DelaysHolder.log(listener, client),
+            SessionNotice::UnreadableReply(error) => paced!(warn, %error, "the store's reply can't be read"),
+            SessionNotice::TransactionMismatch => paced!(
                 warn,
                 "the store and the gate disagree on whether a command is a part of a transaction"
             ),
-            Notice::TransactionLeftOpen => paced!(
+            SessionNotice::TransactionLeftOpen => paced!(
                 warn,
                 listener,
                 "the store has refused EXEC, and may still have its transaction"
             ),
-            Notice::OwnLoginRefused => paced!(
+            SessionNotice::OwnLoginRefused => paced!(
                 warn,
                 listener,
                 "the store refuses upstream.credentials after RESET; the connection ends"
@@ -147,7 +151,7 @@ impl<'a> Env<'a> {
     /// Whether a command with these claims is counted if it goes through. An enforcing listener leaves out the reads that no
     /// rule matches: the server's table shows that they change nothing, and counting would slow a cache down.
     #[inline]
-    fn counts(&self, claims: &Claims, write: bool) -> bool {
+    fn counts(&self, claims: &RequestClaims, write: bool) -> bool {
         self.gate.traffic.counts(claims)
             && (write || claims.rule().is_some() || self.rules().former.only_observes)
     }
@@ -156,9 +160,9 @@ impl<'a> Env<'a> {
     #[inline(never)]
     fn count_forwarded<'k>(
         &self,
-        act: &Act<'_>,
-        mut keys: impl Iterator<Item = Key<'k>> + Clone,
-        claims: &Claims,
+        act: &RedisRuleInput<'_>,
+        mut keys: impl Iterator<Item = CommandKey<'k>> + Clone,
+        claims: &RequestClaims,
     ) {
         let subject = match claims.rule() {
             Some(_) if claims.writes_unmatched() => {
@@ -176,37 +180,41 @@ impl<'a> Env<'a> {
     }
 
     /// What a refused command has asked for.
-    fn subject_of<'e>(&self, error: &'e ErrorReply) -> Subject<Shaped<'e>>
+    fn subject_of<'e>(&self, error: &'e RedisRefusal) -> RequestSubject<ShapedText<'e>>
     where
         'a: 'e,
     {
         let Some(command) = &error.command else {
-            return Subject::Other;
+            return RequestSubject::Other;
         };
-        let taker = error.rule.filter(|_| error.refusal.resource.is_some());
+        let matched_rule = error.rule.filter(|_| error.refusal.resource.is_some());
         let key = error.key.as_deref().map(str::as_bytes);
-        taker
+        matched_rule
             .and_then(|rule| self.subject_under(rule, command))
             .unwrap_or_else(|| subject(command, key, error.has_undeclared_keys))
     }
 
     /// All keys that a rule's pattern takes count as one.
-    fn subject_under<'c>(&self, rule: usize, command: &'c str) -> Option<Subject<Shaped<'c>>>
+    fn subject_under<'c>(&self, rule: usize, command: &'c str) -> Option<RequestSubject<ShapedText<'c>>>
     where
         'a: 'c,
     {
-        Some(Subject::Key {
-            command: Shaped::Fixed(command),
-            key: Shaped::Fixed(self.rules().rules[rule].keys.as_ref()?.as_str()),
+        Some(RequestSubject::Key {
+            command: ShapedText::Fixed(command),
+            key: ShapedText::Fixed(self.rules().rules[rule].keys.as_ref()?.as_str()),
         })
     }
 }
 
-fn subject<'c>(command: &'c str, key: Option<&'c [u8]>, undeclared_keys: bool) -> Subject<Shaped<'c>> {
-    let command = Shaped::Fixed(command);
-    match key.map(Shaped::Key) {
-        Some(key) => Subject::Key { command, key },
-        None => Subject::Command {
+fn subject<'c>(
+    command: &'c str,
+    key: Option<&'c [u8]>,
+    undeclared_keys: bool,
+) -> RequestSubject<ShapedText<'c>> {
+    let command = ShapedText::Fixed(command);
+    match key.map(ShapedText::Key) {
+        Some(key) => RequestSubject::Key { command, key },
+        None => RequestSubject::Command {
             command,
             undeclared_keys,
         },

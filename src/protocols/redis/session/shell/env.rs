@@ -3,35 +3,35 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::base::Idle;
+use crate::base::IdleFlag;
 use crate::decide::rules::redis::RedisRules;
-use crate::gate::admission::Applicant;
+use crate::gate::admission::WaitingRequest;
 use crate::gate::{CurrentGate, GateOnCore, Protocol};
 use crate::marks::keeper::Keeper;
-use crate::observe::events::Actor;
-use crate::observe::statement::Stated;
-use crate::protocols::redis::session::machine::Config;
-use crate::protocols::redis::{Core, Gate, Peer, Redis};
+use crate::observe::events::RaiseSource;
+use crate::observe::statement::RawStatement;
+use crate::protocols::redis::session::machine::MachineConfig;
+use crate::protocols::redis::{Redis, RedisCore, RedisGate, RedisPeer};
 
 /// The environment of a session.
 #[derive(Clone, Copy)]
-pub(in crate::protocols::redis) struct Env<'a> {
+pub(in crate::protocols::redis) struct SessionEnv<'a> {
     pub current_gate: &'a CurrentGate<Redis>,
     /// When a new configuration replaces this gate, another session goes on with the connection.
     pub serving: &'a GateOnCore<Redis>,
     /// That of `serving`.
-    pub gate: &'a Gate,
+    pub gate: &'a RedisGate,
     pub keeper: &'a Arc<Keeper>,
-    pub peer: &'a Peer,
-    pub idle: &'a Idle,
+    pub peer: &'a RedisPeer,
+    pub idle: &'a IdleFlag,
 }
 
-impl<'a> Env<'a> {
+impl<'a> SessionEnv<'a> {
     pub fn rules(&self) -> &'a RedisRules {
         &self.gate.settings.rules
     }
 
-    pub fn core(&self) -> &'a Core {
+    pub fn core(&self) -> &'a RedisCore {
         &self.serving.core
     }
 
@@ -49,11 +49,11 @@ impl<'a> Env<'a> {
         self.gate.listener.upstream.settle_after
     }
 
-    pub fn config(&self) -> Config<'a> {
-        let Gate {
+    pub fn config(&self) -> MachineConfig<'a> {
+        let RedisGate {
             listener, settings, ..
         } = self.gate;
-        Config {
+        MachineConfig {
             rules: &settings.rules,
             sender: self.peer.sender(),
             checks_logins: listener.access.checks_logins(),
@@ -66,17 +66,17 @@ impl<'a> Env<'a> {
 
     /// The gate of a new configuration, if this connection goes on with it.
     #[inline]
-    pub fn successor(&self) -> Option<Arc<Gate>> {
+    pub fn successor(&self) -> Option<Arc<RedisGate>> {
         let latest = self.serving.is_replaced().then(|| self.current_gate.get())?;
         Redis::follows(self.gate, &latest.gate).then(|| Arc::clone(&latest.gate))
     }
 
     /// This client, as the admission sees it.
-    pub fn applicant(&self, write: bool, stated: &'a Stated) -> Applicant<'a> {
-        Applicant {
+    pub fn applicant(&self, write: bool, stated: &'a RawStatement) -> WaitingRequest<'a> {
+        WaitingRequest {
             wait_limit: &self.gate.wait_limit,
             write,
-            by: Actor::Client(self.peer.ip),
+            by: RaiseSource::Client(self.peer.ip),
             stated,
             warnings: &self.gate.decisions(None).warnings,
         }

@@ -1,7 +1,7 @@
 //! Runs the machine of one session in one task. The shell has the two sockets and the timer, and makes the flights. It
 //! decides about no command.
 //!
-//! [`Shell::serve`] is the main loop, and `steady.rs` a shorter one for usual commands. `needs.rs` gets what a command
+//! [`RedisShell::serve`] is the main loop, and `steady.rs` a shorter one for usual commands. `needs.rs` gets what a command
 //! waits for, and `context.rs` carries out the machine's other effects.
 
 mod admission;
@@ -9,11 +9,11 @@ mod client;
 mod close;
 mod context;
 mod counting;
+mod deferred;
 mod env;
-mod late;
+mod identify;
 mod memory;
 mod needs;
-mod questions;
 mod record;
 mod report;
 mod server;
@@ -27,72 +27,74 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Instant;
 
-use self::client::Client;
-use self::context::GateContext;
-pub(in crate::protocols::redis) use self::env::Env;
-use self::memory::Loan;
-use self::record::Record;
+use self::client::RedisClientSocket;
+use self::context::ShellContext;
+pub(in crate::protocols::redis) use self::env::SessionEnv;
+use self::memory::MemoryLoan;
+use self::record::RecordProgress;
 use self::server::ServerConn;
-use self::tracking::Tracking;
-use super::machine::{End, Machine, Reload, SavedState, Stop, Taken};
+use self::tracking::ShutdownTracking;
+use super::machine::{
+    InputProgress, PendingReload, RedisMachine, RedisSessionEnd, SavedMachineState, ShutdownStage,
+};
 use crate::base::Reason;
 use crate::config::EXCLUDED_CLIENT;
-use crate::gate::{OpenSession, Phase};
-use crate::net::{Alarm, SlowReader, Stream};
-use crate::protocols::redis::Settings;
-use crate::protocols::redis::error_reply::ErrorReply;
+use crate::gate::{ListenerPhase, OpenSession};
+use crate::net::{DeadlineTimer, NetStream, SlowReader};
+use crate::protocols::redis::RedisSettings;
+use crate::protocols::redis::error_reply::RedisRefusal;
 
 /// A client connection under one configuration.
-pub(in crate::protocols::redis) struct Shell<'a> {
-    env: Env<'a>,
+pub(in crate::protocols::redis) struct RedisShell<'a> {
+    env: SessionEnv<'a>,
     /// Tells that a reload ends the session.
-    open: OpenSession<Settings>,
-    client: Client,
+    open: OpenSession<RedisSettings>,
+    client: RedisClientSocket,
     /// It stands before `machine` and `record`, so that the connection is closed before its flights and its record end.
     server: ServerConn,
-    machine: Machine<'a, GateContext<'a>>,
-    record: Record,
-    tracking: Tracking,
+    machine: RedisMachine<'a, ShellContext<'a>>,
+    record: RecordProgress,
+    tracking: ShutdownTracking,
     /// For the pending replies of a long pipeline.
-    loans: Vec<Loan>,
-    alarm: Alarm,
+    loans: Vec<MemoryLoan>,
+    alarm: DeadlineTimer,
     slow_reader: SlowReader,
 }
 
 /// The parts of a session that stay when there is a new configuration, in the same order.
-pub(in crate::protocols::redis) struct Connection {
-    client: Client,
+pub(in crate::protocols::redis) struct RedisSessionParts {
+    client: RedisClientSocket,
     server: ServerConn,
-    state: SavedState,
-    record: Record,
-    tracking: Tracking,
+    state: SavedMachineState,
+    record: RecordProgress,
+    tracking: ShutdownTracking,
 }
 
 /// After so many turns in which something was moved, other tasks get their turn.
 const BUSY_TURNS_MAX: u32 = 16;
 
-impl Connection {
-    pub fn new(client: Stream) -> Connection {
-        Connection {
-            client: Client::new(client),
+impl RedisSessionParts {
+    pub fn new(client: NetStream) -> RedisSessionParts {
+        RedisSessionParts {
+            client: RedisClientSocket::new(client),
             server: ServerConn::default(),
-            state: SavedState::default(),
-            record: Record::default(),
-            tracking: Tracking::default(),
+            state: SavedMachineState::default(),
+            record: RecordProgress::default(),
+            tracking: ShutdownTracking::default(),
         }
     }
 }
 
-impl<'a> Shell<'a> {
+impl<'a> RedisShell<'a> {
     /// Goes on with a connection under the gate of `env`.
-    pub fn new(env: Env<'a>, connection: Connection) -> Self {
-        let mut shell = Shell {
+    pub fn new(env: SessionEnv<'a>, connection: RedisSessionParts) -> Self {
+        let mut shell = RedisShell {
             env,
             open: env.gate.sessions.open(env.peer.ip),
             client: connection.client,
             server: connection.server,
-            machine: Machine::new(
-                GateContext::new(env),
+            machine: RedisMachine::new(
+                ShellContext::new(env),
                 env.config(),
                 connection.state,
                 Instant::now(),
@@ -100,7 +102,7 @@ impl<'a> Shell<'a> {
             record: connection.record,
             tracking: connection.tracking,
             loans: Vec::new(),
-            alarm: Alarm::default(),
+            alarm: DeadlineTimer::default(),
             slow_reader: SlowReader::default(),
         };
         shell.renew_record();
@@ -108,7 +110,7 @@ impl<'a> Shell<'a> {
         if credentials.is_some_and(|credentials| !credentials.allow(&env.peer.sender())) {
             shell
                 .machine
-                .refuse(&ErrorReply::new(Reason::NotAllowed, EXCLUDED_CLIENT));
+                .refuse(&RedisRefusal::new(Reason::NotAllowed, EXCLUDED_CLIENT));
             shell.end();
         }
         shell
@@ -121,13 +123,13 @@ impl<'a> Shell<'a> {
 
     /// Serves the connection until it ends, and closes both sides. Returns the connection if it has to go on
     /// under a new configuration.
-    pub async fn run(mut self) -> Option<Connection> {
+    pub async fn run(mut self) -> Option<RedisSessionParts> {
         let Err(end) = self.serve().await;
-        if end != End::Replaced {
+        if end != RedisSessionEnd::Replaced {
             Box::pin(self.close(end)).await;
             return None;
         }
-        Some(Connection {
+        Some(RedisSessionParts {
             client: self.client,
             server: self.server,
             state: self.machine.save(),
@@ -136,7 +138,7 @@ impl<'a> Shell<'a> {
         })
     }
 
-    async fn serve(&mut self) -> Result<Infallible, End> {
+    async fn serve(&mut self) -> Result<Infallible, RedisSessionEnd> {
         let mut busy_turns = 0;
         loop {
             let relayed = self.pump()?;
@@ -145,7 +147,7 @@ impl<'a> Shell<'a> {
             } else if !self.machine.waits_for_new_rules() {
                 self.take_commands().await?
             } else if self.machine.pending.is_empty() {
-                return Err(End::Replaced);
+                return Err(RedisSessionEnd::Replaced);
             } else {
                 false
             };
@@ -172,48 +174,48 @@ impl<'a> Shell<'a> {
     }
 
     /// Gives the machine what the client has sent. False if there was nothing to take.
-    async fn take_commands(&mut self) -> Result<bool, End> {
+    async fn take_commands(&mut self) -> Result<bool, RedisSessionEnd> {
         let has_read = !self.machine.is_ending() && self.client.read(&mut self.machine.input);
         self.widen_window();
         let takes_replies = self.client.takes_replies();
         let took = match self.machine.take_commands(takes_replies, Instant::now())? {
-            Taken::Nothing => false,
-            Taken::Something => true,
-            Taken::Waiting(waiting) => Box::pin(self.attend(waiting)).await?,
+            InputProgress::Nothing => false,
+            InputProgress::Something => true,
+            InputProgress::Waiting(waiting) => Box::pin(self.resolve_needs(waiting)).await?,
         };
         Ok(has_read || took)
     }
 
     /// Moves requests to the server, and replies to the client. It takes no new commands. True if something has moved.
-    fn pump(&mut self) -> Result<bool, End> {
-        self.tell_of_gate();
+    fn pump(&mut self) -> Result<bool, RedisSessionEnd> {
+        self.sync_gate_state();
         if self.open.is_outdated() {
             self.machine.on_outdated()?;
         }
         let mut moved = self.send_requests();
         moved |= self.take_replies()?;
         moved |= self.give_replies()?;
-        moved |= self.tend_memory();
+        moved |= self.update_memory();
         if let Some(spare) = self.server.spare {
             self.release_spare(spare)?;
         }
         let has_all_input = self.machine.is_ending() || !self.client.has_backlog();
         if self.machine.is_finished() && has_all_input && self.client.has_all_replies() {
-            return Err(End::Order);
+            return Err(RedisSessionEnd::Graceful);
         }
         Ok(moved)
     }
 
     /// Tells the machine of a reload or a stop.
-    fn tell_of_gate(&mut self) {
-        self.machine.reload = self.env.successor().map(|latest| Reload {
+    fn sync_gate_state(&mut self) {
+        self.machine.reload = self.env.successor().map(|latest| PendingReload {
             rules: Arc::clone(&latest.settings.rules),
-            keeps_session: latest.takes_session_of(self.env.gate, self.env.peer.ip),
+            keeps_session: latest.accepts_session_of(self.env.gate, self.env.peer.ip),
         });
         self.machine.stop = match self.env.gate.phase.closed_at() {
-            None => Stop::No,
-            Some(at) if at.elapsed() < Phase::MOMENT => Stop::Begun,
-            Some(_) => Stop::MomentIsOver,
+            None => ShutdownStage::No,
+            Some(at) if at.elapsed() < ListenerPhase::SHORT_GRACE => ShutdownStage::Begun,
+            Some(_) => ShutdownStage::GraceIsOver,
         };
     }
 

@@ -2,59 +2,69 @@
 
 use std::time::{Duration, Instant};
 
-use super::Shell;
+use super::RedisShell;
 use super::admission::client_left;
 use super::wait::WakeOn;
-use crate::base::pause::Pause;
+use crate::base::backoff::Backoff;
 use crate::marks::keeper::Flight;
-use crate::protocols::redis::session::machine::{Answer, End, Need, NotSent, Purpose, Taken, Waiting};
+use crate::protocols::redis::session::machine::{
+    CommandNeed, InputProgress, NeedResult, NotSent, RedisSessionEnd, ServerPurpose, WaitingCommand,
+};
 
-impl<'a> Shell<'a> {
+impl<'a> RedisShell<'a> {
     /// Gets all that a command waits for. Returns false if the command is postponed, and stays in the input.
-    pub(super) async fn attend(&mut self, mut waiting: Box<Waiting<Flight<'a>>>) -> Result<bool, End> {
+    pub(super) async fn resolve_needs(
+        &mut self,
+        mut waiting: Box<WaitingCommand<Flight<'a>>>,
+    ) -> Result<bool, RedisSessionEnd> {
         loop {
-            let answer = self.meet(&waiting).await;
-            let is_multi = answer.is_ok() && waiting.need == Need::Server(Purpose::Multi);
-            self.show_record();
-            match self.machine.resume(*waiting, answer, Instant::now())? {
-                Taken::Waiting(next) => waiting = next,
-                Taken::Something if is_multi => return self.catch_up().await.map(|()| true),
-                Taken::Something => return Ok(true),
-                Taken::Nothing => return Ok(false),
+            let result = self.resolve_need(&waiting).await;
+            let is_multi = result.is_ok() && waiting.need == CommandNeed::Server(ServerPurpose::Multi);
+            self.sync_record_stage();
+            match self.machine.resume(*waiting, result, Instant::now())? {
+                InputProgress::Waiting(next) => waiting = next,
+                InputProgress::Something if is_multi => return self.catch_up().await.map(|()| true),
+                InputProgress::Something => return Ok(true),
+                InputProgress::Nothing => return Ok(false),
             }
         }
     }
 
-    async fn meet(&mut self, waiting: &Waiting<Flight<'a>>) -> Result<Answer<Flight<'a>>, NotSent> {
+    async fn resolve_need(
+        &mut self,
+        waiting: &WaitingCommand<Flight<'a>>,
+    ) -> Result<NeedResult<Flight<'a>>, NotSent> {
         match waiting.need {
-            Need::Server(purpose) => self.reach(purpose).await?,
-            Need::Table => {
+            CommandNeed::Server(purpose) => self.ensure_connected(purpose).await?,
+            CommandNeed::Table => {
                 if self.server.conn.is_none() {
-                    self.reach(Purpose::Other).await?;
+                    self.ensure_connected(ServerPurpose::Other).await?;
                 }
                 self.table().await?;
             }
-            Need::Keys => {
+            CommandNeed::Keys => {
                 return self
-                    .ask_for_keys(&waiting.received.words())
+                    .query_keys(&waiting.received.words())
                     .await
-                    .map(Answer::Keys);
+                    .map(NeedResult::Keys);
             }
-            Need::Place => {
-                let has_raised = self.get_place(waiting.request()).await?;
-                return Ok(Answer::Place { has_raised });
+            CommandNeed::Slot => {
+                let has_raised = self.acquire_slot(waiting.request()).await?;
+                return Ok(NeedResult::Slot { has_raised });
             }
-            Need::Flight => return self.wait_for_flight(waiting).await,
-            Need::Record => self.write_record(waiting.request()).await?,
-            Need::Report => {
+            CommandNeed::Flight => return self.wait_for_flight(waiting).await,
+            CommandNeed::Record => self.write_record(waiting.request()).await?,
+            CommandNeed::Report => {
                 return self
                     .answer_report(&waiting.received.words()[2..])
                     .await
-                    .map(Answer::Report);
+                    .map(NeedResult::Report);
             }
-            Need::Pause { about, at_most } => self.sleep(Pause::jittered(about).min(at_most)).await?,
+            CommandNeed::Pause { about, at_most } => {
+                self.sleep(Backoff::jittered(about).min(at_most)).await?
+            }
         }
-        Ok(Answer::Ready)
+        Ok(NeedResult::Ready)
     }
 
     async fn sleep(&mut self, pause: Duration) -> Result<(), NotSent> {

@@ -6,84 +6,87 @@
 //!
 //! A first `MULTI` shares its round trip with the questions, and a first raise shares its wait with the record.
 
-use super::Shell;
-use super::questions::Learned;
+use super::RedisShell;
+use super::identify::SessionIdState;
 use crate::base::Reason;
 use crate::decide::proof;
-use crate::decide::rules::{Mode, Rules};
+use crate::decide::rules::{RuleList, RuleMode};
 use crate::gate::admission::Refusal;
-use crate::marks::keeper::{Recorded, Recording};
+use crate::marks::keeper::{PendingSessionRecord, RecordedSession};
 use crate::observe::paced;
-use crate::protocols::redis::proof::identity::SessionId;
+use crate::protocols::redis::proof::identity::RedisSessionId;
 use crate::protocols::redis::session::machine::{
-    Auth, End, NotSent, RecordStage, Request, Resource, asks, error_reply,
+    AdmissionRequest, CommandResource, NotSent, RecordStage, RedisSessionEnd, ServerAuthState, claims_of,
+    error_reply,
 };
 
 /// What is known and recorded of the connection to the server.
 #[derive(Default)]
-pub(super) struct Record {
+pub(super) struct RecordProgress {
     /// A fenced write may go out without another look at this.
     is_done: bool,
     /// The last command counts for the server's next one, so no question may come between them.
     is_prefixed: bool,
     /// There has been a chance to ask.
     has_tried: bool,
-    learned: Learned,
-    begun: Option<Box<Recording>>,
-    recorded: Option<Box<(proof::Session, Recorded)>>,
+    id_state: SessionIdState,
+    begun: Option<Box<PendingSessionRecord>>,
+    recorded: Option<Box<(proof::StoreSession, RecordedSession)>>,
 }
 
-impl Record {
+impl RecordProgress {
     #[inline]
     pub(super) fn is_done(&self) -> bool {
         self.is_done
     }
 
     pub(super) fn is_asking(&self) -> bool {
-        matches!(self.learned, Learned::Asked(_))
+        matches!(self.id_state, SessionIdState::Asked(_))
     }
 
     /// Who the connection is, or why that is unknown.
-    pub(super) fn identity(&self) -> Result<&SessionId, &'static str> {
-        match &self.learned {
-            Learned::Identity(identity) => Ok(identity),
-            Learned::Never(why) => Err(why),
-            Learned::NotYet | Learned::Asked(_) => Err("the server is busy; try again"),
+    pub(super) fn identity(&self) -> Result<&RedisSessionId, &'static str> {
+        match &self.id_state {
+            SessionIdState::Identity(identity) => Ok(identity),
+            SessionIdState::Never(why) => Err(why),
+            SessionIdState::NotYet | SessionIdState::Asked(_) => Err("the server is busy; try again"),
         }
     }
 
-    pub(super) fn into_recorded(self) -> Option<Recorded> {
+    pub(super) fn into_recorded(self) -> Option<RecordedSession> {
         self.recorded.map(|recorded| recorded.1)
     }
 }
 
-impl Shell<'_> {
+impl RedisShell<'_> {
     /// The connection goes on under new settings, which may have another name for its upstream.
     pub(super) fn renew_record(&mut self) {
         self.record.is_done = !self.env.gate.settings.keys.upstream.proof;
-        self.show_record();
+        self.sync_record_stage();
     }
 
     /// Tells the machine how far the record is.
-    pub(super) fn show_record(&mut self) {
-        self.machine.server.record = match self.record.learned {
+    pub(super) fn sync_record_stage(&mut self) {
+        self.machine.server.record = match self.record.id_state {
             _ if self.record.is_done => RecordStage::Done,
-            Learned::NotYet if !self.record.has_tried => RecordStage::NotAsked,
-            Learned::NotYet if self.has_enforcing_rule() => RecordStage::Postponed,
-            Learned::Asked(_) => RecordStage::Asking,
-            Learned::NotYet | Learned::Identity(_) | Learned::Never(_) => RecordStage::Answered,
+            SessionIdState::NotYet if !self.record.has_tried => RecordStage::NotAsked,
+            SessionIdState::NotYet if self.has_enforcing_rule() => RecordStage::Postponed,
+            SessionIdState::Asked(_) => RecordStage::Asking,
+            SessionIdState::NotYet | SessionIdState::Identity(_) | SessionIdState::Never(_) => {
+                RecordStage::Answered
+            }
         };
     }
 
     /// Begins the first record while a write waits at its fences, if it is known who the connection is.
     pub(super) fn begin_record(&mut self) {
-        let Record {
-            learned,
+        let RecordProgress {
+            id_state,
             begun,
             recorded,
             ..
         } = &self.record;
-        if matches!(learned, Learned::Identity(_) | Learned::Never(_))
+        if matches!(id_state, SessionIdState::Identity(_) | SessionIdState::Never(_))
             && begun.is_none()
             && recorded.is_none()
         {
@@ -96,15 +99,15 @@ impl Shell<'_> {
     }
 
     /// Records the connection for this write. It waits for the marks' store as long as the write may wait.
-    pub(super) async fn write_record(&mut self, request: &Request) -> Result<(), NotSent> {
+    pub(super) async fn write_record(&mut self, request: &AdmissionRequest) -> Result<(), NotSent> {
         self.identify().await?;
-        match self.record.learned {
+        match self.record.id_state {
             // The server would refuse the write, and a client without the password must cause no record.
-            Learned::NotYet if self.machine.server.auth == Auth::Required => {
+            SessionIdState::NotYet if self.machine.server.auth == ServerAuthState::Required => {
                 return self.machine.check_auth();
             }
-            Learned::Never(why) => self.warn_once("the store doesn't say who a connection is", why),
-            Learned::NotYet | Learned::Asked(_) | Learned::Identity(_) => {}
+            SessionIdState::Never(why) => self.warn_once("the store doesn't say who a connection is", why),
+            SessionIdState::NotYet | SessionIdState::Asked(_) | SessionIdState::Identity(_) => {}
         }
         let session = self.session();
         if self
@@ -118,7 +121,7 @@ impl Shell<'_> {
                     .keeper
                     .record(session.clone(), self.env.settle_after(), self.record.begun.take());
             let recorded = match self
-                .meanwhile(tokio::time::timeout(request.timeout, recording))
+                .while_relaying(tokio::time::timeout(request.timeout, recording))
                 .await?
             {
                 Ok(Ok(recorded)) => recorded,
@@ -132,18 +135,18 @@ impl Shell<'_> {
                 earlier.1.ended();
             }
         }
-        self.record.is_done = !matches!(self.record.learned, Learned::NotYet);
+        self.record.is_done = !matches!(self.record.id_state, SessionIdState::NotYet);
         Ok(())
     }
 
-    fn session(&self) -> proof::Session {
-        proof::Session {
+    fn session(&self) -> proof::StoreSession {
+        proof::StoreSession {
             upstream: self.env.gate.listener.upstream.to_string().into(),
             identity: self.record.identity().ok().map(|identity| identity.text().into()),
         }
     }
 
-    fn not_recorded(&self, resources: &[Resource], error: &str) -> NotSent {
+    fn not_recorded(&self, resources: &[CommandResource], error: &str) -> NotSent {
         let listener = self.env.listener();
         paced!(
             warn,
@@ -153,7 +156,7 @@ impl Shell<'_> {
         );
         let detail = "the store can't record this connection now; try again";
         let refusal = match self.env.keeper.is_owner() {
-            true => Refusal::new(Reason::StoreUnavailable, detail).about(&asks(resources), 0),
+            true => Refusal::new(Reason::StoreUnavailable, detail).about(&claims_of(resources), 0),
             false => Refusal::not_owner(self.env.keeper),
         };
         error_reply(refusal, resources).into()
@@ -166,37 +169,37 @@ impl Shell<'_> {
         !self.record.is_done && !self.record.has_tried && self.machine.profile.is_holder
     }
 
-    /// Sends the questions without a wait, if that is needed and possible now. Then [`Shell::listen`] has to follow.
-    pub(super) fn ask_at_once(&mut self) {
+    /// Sends the questions without a wait, if that is needed and possible now. Then [`RedisShell::await_identity`] has to follow.
+    pub(super) fn identify_early(&mut self) {
         if self.may_ask()
-            && let Some(rights) = self.control_and_survey().1.permit()
+            && let Some(rights) = self.control_and_capabilities().1.expected_rights()
         {
-            self.record.learned = self.send_questions(rights);
+            self.record.id_state = self.send_queries(rights);
             self.record.has_tried = true;
         }
     }
 
     /// Waits for the answers, if questions are on their way.
-    pub(super) async fn listen(&mut self) -> Result<(), End> {
-        if let Learned::Asked(rights) = self.record.learned {
-            self.record.learned = Box::pin(self.learn(rights)).await?;
+    pub(super) async fn await_identity(&mut self) -> Result<(), RedisSessionEnd> {
+        if let SessionIdState::Asked(rights) = self.record.id_state {
+            self.record.id_state = Box::pin(self.finish_identifying(rights)).await?;
         }
         Ok(())
     }
 
     /// Learns who the connection is, if that is needed and possible now.
-    pub(super) async fn identify(&mut self) -> Result<(), End> {
+    pub(super) async fn identify(&mut self) -> Result<(), RedisSessionEnd> {
         let may_ask = self.may_ask();
         self.record.is_prefixed = false;
         self.record.has_tried = true;
         if may_ask {
-            self.record.learned = Box::pin(self.ask()).await?;
+            self.record.id_state = Box::pin(self.start_identifying()).await?;
         }
-        self.listen().await
+        self.await_identity().await
     }
 
     /// The same before a command that counts for the server's next one.
-    pub(super) async fn identify_before_prefix(&mut self) -> Result<(), End> {
+    pub(super) async fn identify_before_prefix(&mut self) -> Result<(), RedisSessionEnd> {
         self.identify().await?;
         self.record.is_prefixed = true;
         Ok(())
@@ -205,7 +208,7 @@ impl Shell<'_> {
     fn may_ask(&self) -> bool {
         let record = &self.record;
         let is_needed =
-            !record.is_done && matches!(record.learned, Learned::NotYet) && self.has_enforcing_rule();
+            !record.is_done && matches!(record.id_state, SessionIdState::NotYet) && self.has_enforcing_rule();
         is_needed
             && !record.is_prefixed
             && self.machine.profile.transaction.is_none()
@@ -213,6 +216,9 @@ impl Shell<'_> {
     }
 
     fn has_enforcing_rule(&self) -> bool {
-        self.env.rules().terms().any(|rule| rule.mode == Mode::Enforce)
+        self.env
+            .rules()
+            .terms()
+            .any(|rule| rule.mode == RuleMode::Enforce)
     }
 }

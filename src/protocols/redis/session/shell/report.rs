@@ -6,27 +6,27 @@ use std::time::Duration;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
-use super::Shell;
-use crate::config::{Target, Url};
-use crate::decide::rules::redis::{Identity, Key, Notes};
+use super::RedisShell;
+use crate::config::{UpstreamTarget, UpstreamUrl};
+use crate::decide::rules::redis::{CommandKey, ConnectionTokens, RedisScratch};
 use crate::gate::report::{PROOF_IS_OFF, proof_of};
-use crate::protocols::redis::classify::Kind;
+use crate::protocols::redis::classify::CommandEffect;
 use crate::protocols::redis::proof::try_rights;
-use crate::protocols::redis::session::machine::{NotSent, Purpose};
-use crate::report::{Proof, Report, server_id};
+use crate::protocols::redis::session::machine::{NotSent, ServerPurpose};
+use crate::report::{GateReport, ProofStatus, server_id};
 use crate::wire::report::PROOF;
 
-impl Shell<'_> {
+impl RedisShell<'_> {
     /// `arguments` are the words behind `FENCE REPORT`.
     pub(super) async fn answer_report(&mut self, arguments: &[&[u8]]) -> Result<Vec<u8>, NotSent> {
         let report = match arguments {
             [b"WRITE", command, key] => {
                 let mut report = self.report_on(&String::from_utf8_lossy(command), key);
                 let servers = resolved(&self.env.gate.listener.upstream.url);
-                report.servers.extend(self.meanwhile(servers).await?);
+                report.servers.extend(self.while_relaying(servers).await?);
                 report
             }
-            [question] if question.eq_ignore_ascii_case(PROOF.as_bytes()) => {
+            [query] if query.eq_ignore_ascii_case(PROOF.as_bytes()) => {
                 let mut report = self.report_on("set", b"");
                 report.proof = Some(Box::pin(self.try_proof()).await?);
                 report
@@ -36,46 +36,49 @@ impl Shell<'_> {
         Ok(format!("+{}\r\n", report.text()).into())
     }
 
-    fn report_on(&self, command: &str, name: &[u8]) -> Report {
+    fn report_on(&self, command: &str, name: &[u8]) -> GateReport {
         let rules = self.env.rules();
-        let nobody = Identity::default();
-        let act = self.env.config().act(command, Kind::with_keys(true), &nobody);
-        let key = Key { name, write: true };
-        let mut notes = Notes::default();
-        rules.extract(&act, once(key), &mut notes);
-        let miss = || rules.miss(&act, once(key), &notes.claims);
-        let mut report = self.env.gate.report_on(&notes.claims, miss);
-        if self.machine.profile.is_stranger() {
+        let nobody = ConnectionTokens::default();
+        let act = self
+            .env
+            .config()
+            .act(command, CommandEffect::with_keys(true), &nobody);
+        let key = CommandKey { name, write: true };
+        let mut scratch = RedisScratch::default();
+        rules.extract(&act, once(key), &mut scratch);
+        let miss = || rules.near_miss(&act, once(key), &scratch.claims);
+        let mut report = self.env.gate.report_on(&scratch.claims, miss);
+        if self.machine.profile.needs_login() {
             report.hide_marks();
         }
         report
     }
 
-    async fn try_proof(&mut self) -> Result<Proof, NotSent> {
+    async fn try_proof(&mut self) -> Result<ProofStatus, NotSent> {
         let gate = self.env.gate;
-        if self.machine.profile.is_stranger() {
-            return Err(self.machine.refuse_stranger());
+        if self.machine.profile.needs_login() {
+            return Err(self.machine.refuse_without_login());
         }
         if !gate.settings.keys.upstream.proof {
-            return Ok(Proof::Unused(PROOF_IS_OFF.into()));
+            return Ok(ProofStatus::Unused(PROOF_IS_OFF.into()));
         }
-        self.reach(Purpose::Other).await?;
+        self.ensure_connected(ServerPurpose::Other).await?;
         self.identify().await?;
         self.machine.check_auth()?;
         let own = match self.record.identity() {
             Ok(own) => own.clone(),
-            Err(why) => return Ok(Proof::Fails(why.into())),
+            Err(why) => return Ok(ProofStatus::Fails(why.into())),
         };
         let _shared = self.share_login();
         let trying = try_rights(&gate.listener, gate.route(), &gate.settings, own);
         let works = "the gate knows who the job's connection is, and may send CLIENT KILL";
-        Ok(proof_of(self.meanwhile(trying).await?, works, ""))
+        Ok(proof_of(self.while_relaying(trying).await?, works, ""))
     }
 }
 
 /// The ids of the server's addresses. `hold` may know the server of its lock by another name.
-async fn resolved(url: &Url) -> Vec<String> {
-    let Target::Tcp { host, port } = &url.target else {
+async fn resolved(url: &UpstreamUrl) -> Vec<String> {
+    let UpstreamTarget::Tcp { host, port } = &url.target else {
         return Vec::new();
     };
     match timeout(Duration::from_secs(1), lookup_host((&**host, *port))).await {

@@ -7,26 +7,28 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::Shell;
-use super::spare::Spare;
+use super::RedisShell;
+use super::spare::SpareConnState;
 use crate::base::Reason;
-use crate::base::pause::Pause;
-use crate::decide::rules::redis::Table;
-use crate::gate::upstream::Conn;
+use crate::base::backoff::Backoff;
+use crate::decide::rules::redis::CommandTable;
+use crate::gate::upstream::UpstreamConn;
 use crate::observe::paced;
-use crate::protocols::redis::control::{self, Control, ControlError};
-use crate::protocols::redis::keys::{Keys, ask_for_keys};
-use crate::protocols::redis::proof::Survey;
-use crate::protocols::redis::proof::parts::ask_modules;
-use crate::protocols::redis::session::machine::{Auth, ClientId, End, Link, NotSent, Purpose};
+use crate::protocols::redis::control::{self, ControlConnection, ControlError};
+use crate::protocols::redis::keys::{CommandKeys, query_keys};
+use crate::protocols::redis::proof::CapabilityCache;
+use crate::protocols::redis::proof::modules::query_modules;
+use crate::protocols::redis::session::machine::{
+    ClientIdState, NotSent, RedisSessionEnd, ServerAuthState, ServerConnKind, ServerPurpose,
+};
 
 /// The connection to the server that belongs to one client.
 #[derive(Default)]
 pub(super) struct ServerConn {
-    pub conn: Option<Conn>,
+    pub conn: Option<UpstreamConn>,
     /// The server's `run_id`, once this connection has told it.
     pub run: Option<Arc<str>>,
-    pub spare: Option<Spare>,
+    pub spare: Option<SpareConnState>,
     /// The count of the cases when the client's login has last brought a look at old sessions.
     pub demanded_at: u64,
 }
@@ -35,9 +37,13 @@ impl ServerConn {
     /// Whether the socket is ready for one of the two. If not, this task is woken once that changes.
     #[inline]
     pub fn is_ready(&self, writes: bool, reads: bool, cx: &mut Context<'_>) -> bool {
-        self.conn.as_ref().map(Conn::stream).is_some_and(|stream| {
-            writes && stream.poll_write_ready(cx).is_ready() || reads && stream.poll_read_ready(cx).is_ready()
-        })
+        self.conn
+            .as_ref()
+            .map(UpstreamConn::stream)
+            .is_some_and(|stream| {
+                writes && stream.poll_write_ready(cx).is_ready()
+                    || reads && stream.poll_read_ready(cx).is_ready()
+            })
     }
 
     /// If requests or replies are under way, so that the end is not `in_order`, the connection is reset.
@@ -48,38 +54,38 @@ impl ServerConn {
     }
 }
 
-impl Shell<'_> {
+impl RedisShell<'_> {
     /// Opens the connection, unless it is open. If such a command calls for it, this also asks who the connection is.
-    pub(super) async fn reach(&mut self, purpose: Purpose) -> Result<(), NotSent> {
+    pub(super) async fn ensure_connected(&mut self, purpose: ServerPurpose) -> Result<(), NotSent> {
         let is_new = self.server.conn.is_none();
         if is_new {
-            self.connect(purpose == Purpose::Login).await?;
+            self.connect(purpose == ServerPurpose::Login).await?;
         }
-        let is_multi = purpose == Purpose::Multi;
-        let is_due = |shell: &Self| is_multi || purpose != Purpose::Login && shell.is_unknown_holder();
+        let is_multi = purpose == ServerPurpose::Multi;
+        let is_due = |shell: &Self| is_multi || purpose != ServerPurpose::Login && shell.is_unknown_holder();
         if is_due(self) {
-            self.ask_at_once();
+            self.identify_early();
             // `MULTI` goes in the same round trip as the questions, and `catch_up` follows it.
             if is_multi && (self.record.is_done() || self.record.is_asking()) {
                 return Ok(());
             }
             // The answers tell the server's run, which saves the round trip that checks the table.
-            self.listen().await?;
+            self.await_identity().await?;
         }
         let has_table = !is_new || self.try_table().await?;
         if is_due(self) && (has_table || is_multi) {
             self.identify().await?;
         }
-        if purpose == Purpose::Prefix {
+        if purpose == ServerPurpose::Prefix {
             self.identify_before_prefix().await?;
         }
         Ok(())
     }
 
-    /// Gets what [`Shell::reach`] has not waited for before a `MULTI`.
-    pub(super) async fn catch_up(&mut self) -> Result<(), End> {
-        self.listen().await?;
-        self.show_record();
+    /// Gets what [`RedisShell::ensure_connected`] has not waited for before a `MULTI`.
+    pub(super) async fn catch_up(&mut self) -> Result<(), RedisSessionEnd> {
+        self.await_identity().await?;
+        self.sync_record_stage();
         self.try_table().await.map(drop)
     }
 
@@ -87,50 +93,54 @@ impl Shell<'_> {
         let mut conn = self.open_or_spare(logs_in).await?;
         self.log_in(&mut conn).await?;
         let is_spare = self.env.core().spare.counts(&conn);
-        self.server.spare = is_spare.then(|| Spare::from_now(false));
+        self.server.spare = is_spare.then(|| SpareConnState::from_now(false));
         self.machine.outbox.begin_at(conn.sent());
         self.server.conn = Some(conn);
-        self.machine.server.link = if is_spare { Link::Spare } else { Link::Open };
+        self.machine.server.conn_kind = if is_spare {
+            ServerConnKind::Spare
+        } else {
+            ServerConnKind::Open
+        };
         Ok(())
     }
 
     /// Logs in with `upstream.credentials`. No command is sent before the server has agreed, because it would run as
     /// the default user.
-    async fn log_in(&mut self, conn: &mut Conn) -> Result<(), NotSent> {
+    async fn log_in(&mut self, conn: &mut UpstreamConn) -> Result<(), NotSent> {
         let settings = &self.env.gate.settings;
         let Some(credentials) = settings.credentials() else {
             return Ok(());
         };
         let user = credentials.current();
         let limit = settings.keys.upstream.response_timeout;
-        let answer = self
-            .meanwhile(Box::pin(timeout(limit, control::log_in(conn, &user))))
+        let reply = self
+            .while_relaying(Box::pin(timeout(limit, control::log_in(conn, &user))))
             .await?;
-        if let Err(error) = answer.unwrap_or(Err(ControlError::Late(limit))) {
+        if let Err(error) = reply.unwrap_or(Err(ControlError::TimedOut(limit))) {
             let listener = self.env.listener();
             paced!(warn, listener, %error, "the gate can't log in with upstream.credentials");
             return Err(error.refusal().into());
         }
-        self.machine.server.auth = Auth::Accepted;
+        self.machine.server.auth = ServerAuthState::Accepted;
         Ok(())
     }
 
     // ---- the control connection
 
     /// The control connection to the server that has this session.
-    pub(super) fn control(&self) -> Control {
-        self.control_and_survey().0
+    pub(super) fn control(&self) -> ControlConnection {
+        self.control_and_capabilities().0
     }
 
-    pub(super) fn control_and_survey(&self) -> (Control, Arc<Survey>) {
+    pub(super) fn control_and_capabilities(&self) -> (ControlConnection, Arc<CapabilityCache>) {
         let conn = self.server.conn.as_ref();
-        let (control, survey) = self.env.core().controls.beside(self.env.gate, conn);
-        (control.for_run(self.server.run.clone()), survey)
+        let (control, capabilities) = self.env.core().controls.for_conn(self.env.gate, conn);
+        (control.for_run(self.server.run.clone()), capabilities)
     }
 
     /// Reads the table early, so that the first write does not have to wait for it. If this fails, each command that
     /// needs the table asks again.
-    async fn try_table(&mut self) -> Result<bool, End> {
+    async fn try_table(&mut self) -> Result<bool, RedisSessionEnd> {
         match self.table().await {
             Err(NotSent::End(end)) => Err(end),
             read => Ok(read.is_ok()),
@@ -138,15 +148,15 @@ impl Shell<'_> {
     }
 
     /// The server's command table. It is read once for each connection.
-    pub(super) async fn table(&mut self) -> Result<Arc<Table>, NotSent> {
+    pub(super) async fn table(&mut self) -> Result<Arc<CommandTable>, NotSent> {
         let table = match self.machine.server.table.clone() {
             Some(table) => table,
-            None => self.ask_control(self.control().table()).await?,
+            None => self.await_control(self.control().table()).await?,
         };
         Ok(Arc::clone(self.machine.server.table.insert(table)))
     }
 
-    pub(super) async fn ask_for_keys(&mut self, words: &[&[u8]]) -> Result<Keys, NotSent> {
+    pub(super) async fn query_keys(&mut self, words: &[&[u8]]) -> Result<CommandKeys, NotSent> {
         let control = self.control();
         if self
             .table()
@@ -155,25 +165,25 @@ impl Shell<'_> {
             .is_none()
         {
             // It may be new on the server.
-            let table = self.ask_control(control.newer_table()).await?;
+            let table = self.await_control(control.newer_table()).await?;
             let entry = self
                 .machine
                 .server
                 .table
                 .insert(table)
                 .find(words[0], words.get(1).copied());
-            if let Some(keys) = entry.and_then(|entry| Keys::told_by(entry, words)) {
+            if let Some(keys) = entry.and_then(|entry| CommandKeys::from_table(entry, words)) {
                 return Ok(keys);
             }
         }
-        self.ask_control(ask_for_keys(&control, words)).await
+        self.await_control(query_keys(&control, words)).await
     }
 
-    async fn ask_control<T>(
+    async fn await_control<T>(
         &mut self,
-        question: impl Future<Output = Result<T, ControlError>>,
+        query: impl Future<Output = Result<T, ControlError>>,
     ) -> Result<T, NotSent> {
-        self.meanwhile(Box::pin(question)).await?.map_err(|error| {
+        self.while_relaying(Box::pin(query)).await?.map_err(|error| {
             let listener = self.env.listener();
             paced!(warn, listener, %error, "the store can't be asked about its commands");
             error.refusal().into()
@@ -181,13 +191,13 @@ impl Shell<'_> {
     }
 
     /// Has the server end the command that blocks.
-    pub(super) async fn unblock(&mut self) -> Result<(), End> {
-        let ClientId::Known(id) = self.machine.server.client_id else {
+    pub(super) async fn unblock(&mut self) -> Result<(), RedisSessionEnd> {
+        let ClientIdState::Known(id) = self.machine.server.client_id else {
             paced!(
                 info,
                 "a blocking command can't be ended: the store does not report the connection's client ID"
             );
-            return Err(End::Lost(Reason::UpstreamFailed));
+            return Err(RedisSessionEnd::Lost(Reason::UpstreamFailed));
         };
         let control = self.control();
         let settings = &self.env.gate.settings;
@@ -196,23 +206,23 @@ impl Shell<'_> {
             .pending
             .first_blocked_mut()
             .is_some_and(|blocked| blocked.is_of_module)
-            && let Ok(modules) = self.meanwhile(Box::pin(ask_modules(&control))).await?
+            && let Ok(modules) = self.while_relaying(Box::pin(query_modules(&control))).await?
             && let Some(blocked) = self.machine.pending.first_blocked_mut()
         {
             blocked.is_of_module = settings.cover().gap(&modules).is_some();
         }
         let unblocking = timeout(settings.keys.upstream.response_timeout, control.unblock(id));
-        match self.meanwhile(unblocking).await? {
+        match self.while_relaying(unblocking).await? {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
                 paced!(warn, %error, "a blocking command can't be ended");
-                return Err(End::Lost(Reason::UpstreamFailed));
+                return Err(RedisSessionEnd::Lost(Reason::UpstreamFailed));
             }
-            Err(_elapsed) => return Err(End::Lost(Reason::UpstreamTimeout)),
+            Err(_elapsed) => return Err(RedisSessionEnd::Lost(Reason::UpstreamTimeout)),
         }
         if let Some(since) = self.machine.pending.unblocking_since() {
             let pause = (since.elapsed() / 2).clamp(UNBLOCK_AGAIN_MIN, UNBLOCK_AGAIN_MAX);
-            self.meanwhile(sleep(Pause::jittered(pause))).await?;
+            self.while_relaying(sleep(Backoff::jittered(pause))).await?;
         }
         Ok(())
     }

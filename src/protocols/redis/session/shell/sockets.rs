@@ -3,11 +3,11 @@
 use std::io;
 use std::time::Instant;
 
-use super::Shell;
-use crate::gate::upstream::Sent;
-use crate::protocols::redis::session::machine::{End, Presence};
+use super::RedisShell;
+use crate::gate::upstream::SendOutcome;
+use crate::protocols::redis::session::machine::{ClientPresence, RedisSessionEnd};
 
-impl Shell<'_> {
+impl RedisShell<'_> {
     #[inline]
     pub(super) fn send_requests(&mut self) -> bool {
         let Some(conn) = self
@@ -22,10 +22,10 @@ impl Shell<'_> {
         self.machine.context.watch_ownership(unsent);
         let (requests, outbox) = self.machine.unsent(conn.sent());
         let result = conn.send_in_order(requests, outbox);
-        if let Sent::Broken(error) = &result {
+        if let SendOutcome::Broken(error) = &result {
             tracing::debug!(%error, "no more commands can be sent to the store");
         }
-        let moved = !matches!(result, Sent::Blocked);
+        let moved = !matches!(result, SendOutcome::Blocked);
         let is_sealed = conn.stream().sealed() > 0;
         self.machine
             .on_sent(result, conn.sent(), is_sealed, Instant::now());
@@ -33,7 +33,7 @@ impl Shell<'_> {
     }
 
     /// Takes the server's replies, as long as the client takes them.
-    pub(super) fn take_replies(&mut self) -> Result<bool, End> {
+    pub(super) fn take_replies(&mut self) -> Result<bool, RedisSessionEnd> {
         let mut moved = self.settle_replies()?;
         while self.client.takes_replies() && self.read_replies()? {
             self.settle_replies()?;
@@ -44,7 +44,7 @@ impl Shell<'_> {
 
     /// Reads from the server. False if nothing has come.
     #[inline]
-    pub(super) fn read_replies(&mut self) -> Result<bool, End> {
+    pub(super) fn read_replies(&mut self) -> Result<bool, RedisSessionEnd> {
         let Some(conn) = &mut self.server.conn else {
             return Ok(false);
         };
@@ -65,11 +65,11 @@ impl Shell<'_> {
 
     /// Gives the machine the replies that were read.
     #[inline]
-    pub(super) fn settle_replies(&mut self) -> Result<bool, End> {
-        let is_gone = self.machine.input.presence == Presence::Gone;
+    pub(super) fn settle_replies(&mut self) -> Result<bool, RedisSessionEnd> {
+        let is_gone = self.machine.input.presence == ClientPresence::Gone;
         let mut give = self.client.recipient(self.env.gate, is_gone);
         let Some(conn) = &mut self.server.conn else {
-            return Ok(self.machine.give_own_answers(&mut give));
+            return Ok(self.machine.give_own_replies(&mut give));
         };
         let taken = self.machine.take_replies(&mut conn.inbox, &mut give);
         conn.inbox.release_unless_grown();
@@ -78,9 +78,9 @@ impl Shell<'_> {
 
     /// Writes replies to the client's socket.
     #[inline]
-    pub(super) fn give_replies(&mut self) -> Result<bool, End> {
+    pub(super) fn give_replies(&mut self) -> Result<bool, RedisSessionEnd> {
         let was_full = !self.client.takes_replies();
-        let is_gone = self.machine.input.presence == Presence::Gone;
+        let is_gone = self.machine.input.presence == ClientPresence::Gone;
         let moved = match (!is_gone).then(|| self.client.write()) {
             Some(Ok(moved)) => moved,
             Some(Err(_)) | None => {

@@ -7,17 +7,19 @@
 use std::task::Context;
 use std::time::{Duration, Instant};
 
-use super::Shell;
-use super::admission::Occasion;
+use super::RedisShell;
+use super::admission::AdmissionPurpose;
 use crate::base::Reason;
 use crate::gate::admission::no_connection;
-use crate::gate::upstream::{Conn, NoConn, Slot, Use};
-use crate::protocols::redis::Core;
-use crate::protocols::redis::session::machine::{End, Link, NotSent, Request, Resource, error_reply};
+use crate::gate::upstream::{ConnPurpose, ConnSlot, PoolError, UpstreamConn};
+use crate::protocols::redis::RedisCore;
+use crate::protocols::redis::session::machine::{
+    AdmissionRequest, CommandResource, NotSent, RedisSessionEnd, ServerConnKind, error_reply,
+};
 
 /// The connection has no place among `max_connections`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Spare {
+pub(super) struct SpareConnState {
     pub until: Instant,
     /// The client has had its try. The connection ends once all its commands are answered.
     is_refused: bool,
@@ -26,96 +28,96 @@ pub(super) struct Spare {
 /// How long a client can keep a spare connection, apart from one wait for its raise and for a place.
 const SPARE_TIME: Duration = Duration::from_secs(5);
 
-impl Spare {
-    pub fn from_now(is_refused: bool) -> Spare {
+impl SpareConnState {
+    pub fn from_now(is_refused: bool) -> SpareConnState {
         let until = Instant::now() + SPARE_TIME;
-        Spare { until, is_refused }
+        SpareConnState { until, is_refused }
     }
 }
 
-impl Shell<'_> {
+impl RedisShell<'_> {
     /// Opens a connection to the server, if need be a spare one. A client that neither has a token nor `logs_in` first
     /// waits for a place.
-    pub(super) async fn open_or_spare(&mut self, logs_in: bool) -> Result<Conn, NotSent> {
-        let Core { pool, spare, .. } = self.env.core();
+    pub(super) async fn open_or_spare(&mut self, logs_in: bool) -> Result<UpstreamConn, NotSent> {
+        let RedisCore { pool, spare, .. } = self.env.core();
         let wanted = self.wanted_use();
         let may_be_spare = self.env.rules().takes_tokens_of_connections();
         let is_urgent = may_be_spare && (logs_in || self.machine.profile.is_holder);
         let connecting = async move {
-            let mut connected = Err(NoConn::Full);
+            let mut connected = Err(PoolError::Full);
             for (is_tried, pool, wanted, timeout) in [
                 (is_urgent, pool, wanted, Duration::ZERO),
-                (is_urgent, spare, Use::FencedWrite, Duration::ZERO),
+                (is_urgent, spare, ConnPurpose::FencedWrite, Duration::ZERO),
                 (true, pool, wanted, pool.upstream().connect_timeout),
-                (may_be_spare, spare, Use::FencedWrite, Duration::ZERO),
+                (may_be_spare, spare, ConnPurpose::FencedWrite, Duration::ZERO),
             ] {
-                if is_tried && matches!(connected, Err(NoConn::Full)) {
+                if is_tried && matches!(connected, Err(PoolError::Full)) {
                     connected = pool.connect(wanted, timeout).await;
                 }
             }
             connected
         };
-        let connected = self.meanwhile(Box::pin(connecting)).await?;
+        let connected = self.while_relaying(Box::pin(connecting)).await?;
         connected.map_err(|why| error_reply(no_connection(pool, &why, false), &[]).into())
     }
 
     /// Which of the connections to the server the client may use.
-    fn wanted_use(&self) -> Use {
+    fn wanted_use(&self) -> ConnPurpose {
         let profile = &self.machine.profile;
         // If only transactions have tokens, no client can present one before it has a connection.
         match !profile.is_reader() && (profile.is_holder || !self.env.rules().takes_tokens_of_connections()) {
-            true => Use::FencedWrite,
-            false => Use::Other,
+            true => ConnPurpose::FencedWrite,
+            false => ConnPurpose::Other,
         }
     }
 
     /// Gets a place in exchange for a spare connection. Returns whether the request's tokens have raised a mark.
     /// They have to be compared again afterwards.
-    pub(super) async fn get_place(&mut self, request: &Request) -> Result<bool, NotSent> {
+    pub(super) async fn acquire_slot(&mut self, request: &AdmissionRequest) -> Result<bool, NotSent> {
         // It is taken out, because the waits have limits of their own.
         let spare = self.server.spare.take();
         let refused = spare.filter(|spare| spare.is_refused);
         let holder = request.has_token().then_some(request);
-        let placed = match holder.map_or(Ok(()), |holder| self.machine.look(&holder.resources)) {
+        let placed = match holder.map_or(Ok(()), |holder| self.machine.check_tokens(&holder.resources)) {
             Err(stale) => Err(stale),
-            Ok(()) if refused.is_some() => Err(self.no_place(false)),
-            Ok(()) => self.wait_for_place(holder).await,
+            Ok(()) if refused.is_some() => Err(self.no_slot_error(false)),
+            Ok(()) => self.wait_for_slot(holder).await,
         };
         if placed.is_err() {
-            self.server.spare = refused.or_else(|| Some(Spare::from_now(true)));
+            self.server.spare = refused.or_else(|| Some(SpareConnState::from_now(true)));
         }
         placed
     }
 
     /// The tokens of a `holder` count first, so that it gets the place of a session that is overtaken.
-    async fn wait_for_place(&mut self, holder: Option<&Request>) -> Result<bool, NotSent> {
+    async fn wait_for_slot(&mut self, holder: Option<&AdmissionRequest>) -> Result<bool, NotSent> {
         let pool = &self.env.core().pool;
         let mut has_raised = false;
         let mut slot = None;
         if let Some(holder) = holder {
-            let outcome = self.wait_at_fences(holder, Occasion::Room).await?;
-            has_raised = outcome.ok_or(End::Gone)??.raised;
-            slot = pool.free_slot(Use::FencedWrite);
+            let outcome = self.wait_at_fences(holder, AdmissionPurpose::FreeSlot).await?;
+            has_raised = outcome.ok_or(RedisSessionEnd::ClientGone)??.raised;
+            slot = pool.free_slot(ConnPurpose::FencedWrite);
         }
         if slot.is_none() {
             let _waiting = holder.map(|_| pool.demand().announce());
-            slot = self.meanwhile(pool.next_slot(self.wanted_use())).await?;
+            slot = self.while_relaying(pool.next_slot(self.wanted_use())).await?;
         }
-        self.take_place(slot.ok_or_else(|| self.no_place(has_raised))?);
+        self.take_slot(slot.ok_or_else(|| self.no_slot_error(has_raised))?);
         Ok(has_raised)
     }
 
-    fn take_place(&mut self, slot: Slot) {
+    fn take_slot(&mut self, slot: ConnSlot) {
         self.server.spare = None;
         if let Some(conn) = &mut self.server.conn {
             slot.give_to(conn);
-            self.machine.server.link = Link::Open;
+            self.machine.server.conn_kind = ServerConnKind::Open;
         }
     }
 
-    fn no_place(&self, has_raised: bool) -> NotSent {
+    fn no_slot_error(&self, has_raised: bool) -> NotSent {
         error_reply(
-            no_connection(&self.env.core().pool, &NoConn::Full, has_raised),
+            no_connection(&self.env.core().pool, &PoolError::Full, has_raised),
             &[],
         )
         .into()
@@ -123,9 +125,9 @@ impl Shell<'_> {
 
     /// Gives a spare connection back: by taking a place that is free, or by ending the session.
     #[cold]
-    pub(super) fn release_spare(&mut self, spare: Spare) -> Result<(), End> {
+    pub(super) fn release_spare(&mut self, spare: SpareConnState) -> Result<(), RedisSessionEnd> {
         if let Some(slot) = self.env.core().pool.free_slot(self.wanted_use()) {
-            self.take_place(slot);
+            self.take_slot(slot);
             return Ok(());
         }
         let is_over = spare.until <= Instant::now();
@@ -133,9 +135,9 @@ impl Shell<'_> {
             true if is_over || spare.is_refused && self.machine.profile.transaction.is_none() => {
                 self.env.log_close("it has found no place among max_connections");
                 self.end();
-                Err(End::Order)
+                Err(RedisSessionEnd::Graceful)
             }
-            false if is_over => Err(End::Lost(Reason::Overloaded)),
+            false if is_over => Err(RedisSessionEnd::Lost(Reason::Overloaded)),
             true | false => Ok(()),
         }
     }
@@ -154,7 +156,8 @@ impl Shell<'_> {
     fn is_overtaken(&self) -> bool {
         let machine = &self.machine;
         let used = machine.used.all(&machine.profile.identity);
-        let is_stale = |resource: &Resource| self.env.keeper.fences.has_overtaken(&resource.ask());
+        let is_stale =
+            |resource: &CommandResource| self.env.keeper.fences.has_overtaken(&resource.as_claim());
         let is_overtaken = machine.profile.transaction.is_none()
             && !machine.server.sends_unasked()
             && !used.is_empty()

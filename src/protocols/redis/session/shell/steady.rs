@@ -7,11 +7,11 @@ use std::mem::take;
 use std::task::{Context, Poll};
 use std::time::Instant;
 
-use super::Shell;
+use super::RedisShell;
 use crate::base::Reason;
-use crate::protocols::redis::session::machine::End;
+use crate::protocols::redis::session::machine::RedisSessionEnd;
 
-impl Shell<'_> {
+impl RedisShell<'_> {
     #[inline]
     pub(super) fn is_steady(&self) -> bool {
         let client = &self.client;
@@ -29,13 +29,13 @@ impl Shell<'_> {
     }
 
     /// Serves the session for as long as it is steady.
-    pub(super) async fn serve_steadily(&mut self) -> Result<(), End> {
+    pub(super) async fn serve_steadily(&mut self) -> Result<(), RedisSessionEnd> {
         let mut is_resting = false;
         let mut idle_until = self.env.idle_deadline();
         poll_fn(|cx| {
-            if take(&mut is_resting) && !self.env.idle.wake() {
+            if take(&mut is_resting) && !self.env.idle.begin_request() {
                 // The task is about to be ended, and no command has begun.
-                return Poll::Ready(Err(End::Order));
+                return Poll::Ready(Err(RedisSessionEnd::Graceful));
             }
             if self.move_bytes(cx, &mut idle_until)?.is_ready() {
                 return Poll::Ready(Ok(()));
@@ -44,14 +44,14 @@ impl Shell<'_> {
                 return self
                     .alarm
                     .poll(cx, deadline)
-                    .map(|()| Err(End::Lost(Reason::UpstreamTimeout)));
+                    .map(|()| Err(RedisSessionEnd::Lost(Reason::UpstreamTimeout)));
             }
             is_resting = self.machine.pending.is_empty();
             if is_resting {
                 if self.must_make_room(cx)
                     || idle_until.is_some_and(|until| self.poll_idle(cx, until).is_ready())
                 {
-                    return Poll::Ready(Err(End::Order));
+                    return Poll::Ready(Err(RedisSessionEnd::Graceful));
                 }
                 self.rest();
             }
@@ -67,15 +67,15 @@ impl Shell<'_> {
         &mut self,
         cx: &mut Context<'_>,
         idle_until: &mut Option<Instant>,
-    ) -> Poll<Result<(), End>> {
+    ) -> Poll<Result<(), RedisSessionEnd>> {
         // The side whose turn it is has nearly always woken this task, so it is read without a look at its readiness.
         let mut expects_commands = self.machine.pending.is_empty();
         let mut expects_replies = !expects_commands;
         let mut has_replies = true;
         let mut has_commands = true;
         while has_replies || has_commands {
-            if self.machine.context.poll_lapsed(cx).is_ready() {
-                return Poll::Ready(Err(End::Lost(Reason::NotOwner)));
+            if self.machine.context.poll_expired(cx).is_ready() {
+                return Poll::Ready(Err(RedisSessionEnd::Lost(Reason::NotOwner)));
             }
             if self.open.poll_outdated(cx).is_ready() || !self.is_steady() {
                 return Poll::Ready(Ok(()));

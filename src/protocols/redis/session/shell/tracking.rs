@@ -1,15 +1,15 @@
 //! Shows a session to the rest of the gate: to a stop that waits for transactions and holders, and to a reload that waits
 //! for writes without a fence.
 
-use super::Shell;
-use crate::decide::rules::redis::Presented;
-use crate::decide::rules::verdict::Claims;
+use super::RedisShell;
+use crate::decide::rules::redis::PresentedToken;
+use crate::decide::rules::verdict::RequestClaims;
 use crate::gate::upstream::demand::DemandWatch;
-use crate::gate::{Held, TrackedSession};
-use crate::protocols::redis::session::machine::Resource;
+use crate::gate::{HeldToken, TrackedSession};
+use crate::protocols::redis::session::machine::CommandResource;
 
 #[derive(Default)]
-pub(super) struct Tracking {
+pub(super) struct ShutdownTracking {
     /// Only with `stop_waits_for_sessions`.
     holder: Option<TrackedSession>,
     /// A transaction that arrives whole never has this.
@@ -17,7 +17,7 @@ pub(super) struct Tracking {
     pub demand: Option<DemandWatch>,
 }
 
-impl Shell<'_> {
+impl RedisShell<'_> {
     /// Call it after the machine has taken commands or replies.
     #[inline]
     pub(super) fn track(&mut self) {
@@ -46,25 +46,27 @@ impl Shell<'_> {
             return;
         }
         let used = self.machine.used.latest(&profile.identity).last();
-        let held = used.and_then(Resource::held).or_else(|| self.first_token());
+        let held = used
+            .and_then(CommandResource::held)
+            .or_else(|| self.first_token());
         let Some(held) = held.filter(|_| gate.settings.keys.limits.stop_waits_for_sessions) else {
             self.tracking.holder = None;
             return;
         };
         let tracked = &mut self.tracking.holder;
         let tracked = tracked.get_or_insert_with(|| gate.phase.sessions.track_holder(&gate.listener));
-        if !tracked.has(held) {
+        if !tracked.has_token(held) {
             tracked.describe_holder(self.env.peer.ip, &profile.stated(), held);
         }
     }
 
     /// The token for the first fence, which has the slot 0.
-    fn first_token(&self) -> Option<Held<'static>> {
-        let Presented::Token(token, _) = self.machine.profile.identity.presents(0) else {
+    fn first_token(&self) -> Option<HeldToken<'static>> {
+        let PresentedToken::Token(token, _) = self.machine.profile.identity.presents(0) else {
             return None;
         };
         let mut fences = self.env.rules().rules.iter().flat_map(|rule| &rule.fences);
-        Some(Held {
+        Some(HeldToken {
             resource: None,
             token,
             format: fences.next()?.format,
@@ -76,7 +78,7 @@ impl Shell<'_> {
     pub(super) fn rest(&mut self) {
         // Otherwise the session has to deliver its last replies in a stop, so the stop must not end its task.
         if !self.env.disconnects_in_outages() {
-            self.env.idle.rest();
+            self.env.idle.set_idle();
         }
         if let Some(open) = &mut self.machine.profile.transaction
             && !std::mem::replace(&mut open.is_tracked, true)
@@ -92,7 +94,7 @@ impl Shell<'_> {
         tracked.describe(
             self.env.peer.ip,
             self.machine.profile.stated().into(),
-            &Claims::default(),
+            &RequestClaims::default(),
         );
         self.tracking.transaction = Some(tracked);
     }

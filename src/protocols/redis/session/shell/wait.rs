@@ -7,11 +7,11 @@ use std::time::Instant;
 
 use smallvec::SmallVec;
 
-use super::Shell;
+use super::RedisShell;
 use crate::base::Reason;
-use crate::marks::keeper::{Flight, Watch};
+use crate::marks::keeper::{Flight, FlightWatch};
 use crate::observe::CutReason;
-use crate::protocols::redis::session::machine::{End, Presence};
+use crate::protocols::redis::session::machine::{ClientPresence, RedisSessionEnd};
 
 /// Which action of the client ends a wait.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,24 +25,24 @@ pub(super) enum WakeOn {
 }
 
 /// What ended a wait.
-enum Woken<T> {
+enum ShellWakeup<T> {
     /// The future that the caller has added is ready.
     Ready(T),
     /// Bytes can be moved, or something has changed.
     GoOn,
     /// The time is over.
-    Late,
+    TimedOut,
 }
 
-impl Shell<'_> {
+impl RedisShell<'_> {
     /// Waits, because nothing can be moved now.
-    pub(super) async fn wait(&mut self) -> Result<(), End> {
+    pub(super) async fn wait(&mut self) -> Result<(), RedisSessionEnd> {
         let gate = self.env.gate;
         let is_resting = self.is_resting();
         let disconnects = self.env.disconnects_in_outages();
         let owes_nothing = is_resting || disconnects && self.machine.only_listens();
         if owes_nothing && gate.phase.is_closed() {
-            return Err(End::Order);
+            return Err(RedisSessionEnd::Graceful);
         }
         // The machine is told after this, so that it misses no reload.
         let latest = self
@@ -50,7 +50,7 @@ impl Shell<'_> {
             .exposed_command()
             .map(|_| self.env.current_gate.get());
         if latest.is_some() {
-            self.tell_of_gate();
+            self.sync_gate_state();
         }
         if self
             .machine
@@ -80,17 +80,17 @@ impl Shell<'_> {
         let woken = loop {
             let until = idle_until.map(|until| self.slow_reader.deadline(until));
             match self.pause(wake_on, until, &mut changes).await {
-                Ok(Woken::Late) if !self.has_been_idle() => {}
+                Ok(ShellWakeup::TimedOut) if !self.has_been_idle() => {}
                 woken => break woken,
             }
         };
-        if is_resting && !self.env.idle.wake() {
+        if is_resting && !self.env.idle.begin_request() {
             // The task is about to be ended, and no command has begun.
-            return Err(End::Order);
+            return Err(RedisSessionEnd::Graceful);
         }
         match woken? {
-            Woken::GoOn | Woken::Ready(()) => Ok(()),
-            Woken::Late => Err(End::Order),
+            ShellWakeup::GoOn | ShellWakeup::Ready(()) => Ok(()),
+            ShellWakeup::TimedOut => Err(RedisSessionEnd::Graceful),
         }
     }
 
@@ -118,10 +118,13 @@ impl Shell<'_> {
 
     /// Waits for a future that has a time limit of its own. Everything but the client's commands goes on
     /// meanwhile, because the future may depend on replies to earlier commands of this connection.
-    pub(super) async fn meanwhile<T>(&mut self, ready: impl Future<Output = T>) -> Result<T, End> {
+    pub(super) async fn while_relaying<T>(
+        &mut self,
+        ready: impl Future<Output = T>,
+    ) -> Result<T, RedisSessionEnd> {
         // It ends early only if the client has left.
         let done = self.drive(WakeOn::Nothing, ready).await?;
-        done.ok_or(End::Gone)
+        done.ok_or(RedisSessionEnd::ClientGone)
     }
 
     /// The same. With [`WakeOn::Hangup`] it gives `None` if the client leaves.
@@ -129,24 +132,24 @@ impl Shell<'_> {
         &mut self,
         wake_on: WakeOn,
         ready: impl Future<Output = T>,
-    ) -> Result<Option<T>, End> {
+    ) -> Result<Option<T>, RedisSessionEnd> {
         let mut ready = pin!(ready);
         loop {
             while self.pump()? {}
             let woken = self.pause(wake_on, None, |cx| ready.as_mut().poll(cx)).await?;
             // The answer may depend on a stop that has begun meanwhile.
-            self.tell_of_gate();
-            if let Woken::Ready(done) = woken {
+            self.sync_gate_state();
+            if let ShellWakeup::Ready(done) = woken {
                 return Ok(Some(done));
             }
-            if wake_on == WakeOn::Hangup && self.machine.input.presence == Presence::Gone {
+            if wake_on == WakeOn::Hangup && self.machine.input.presence == ClientPresence::Gone {
                 return Ok(None);
             }
         }
     }
 
     /// Waits until the server has replied to all commands.
-    pub(super) async fn await_replies(&mut self) -> Result<(), End> {
+    pub(super) async fn await_replies(&mut self) -> Result<(), RedisSessionEnd> {
         loop {
             while self.pump()? {}
             if !self.machine.pending.awaits_server() {
@@ -167,8 +170,8 @@ impl Shell<'_> {
         wake_on: WakeOn,
         until: Option<Instant>,
         mut also: impl FnMut(&mut Context<'_>) -> Poll<T>,
-    ) -> Result<Woken<T>, End> {
-        let Shell {
+    ) -> Result<ShellWakeup<T>, RedisSessionEnd> {
+        let RedisShell {
             machine,
             client,
             server,
@@ -178,23 +181,23 @@ impl Shell<'_> {
         let reply_deadline = machine.reply_deadline(takes_replies);
         let backlog_deadline = client.backlog.as_ref().and_then(|backlog| backlog.deadline());
         let spare_deadline = server.spare.map(|spare| spare.until);
-        let look_at = spare_deadline.into_iter().chain(backlog_deadline).min();
-        let deadline = reply_deadline.into_iter().chain(until).chain(look_at).min();
+        let recheck_at = spare_deadline.into_iter().chain(backlog_deadline).min();
+        let deadline = reply_deadline.into_iter().chain(until).chain(recheck_at).min();
         let watched = machine.flights_to_watch(takes_replies);
-        let mut watches: SmallVec<[Watch<'_>; 1]> = watched.map(Flight::watch).collect();
+        let mut watches: SmallVec<[FlightWatch<'_>; 1]> = watched.map(Flight::watch).collect();
         let reads = wake_on == WakeOn::Input && !machine.is_ending();
         let mut is_shut = false;
         let mut has_left = false;
         let mut left = pin!(client.stream.left());
         let woken = poll_fn(|cx| {
             if let Poll::Ready(done) = also(cx) {
-                return Poll::Ready(Ok(Woken::Ready(done)));
+                return Poll::Ready(Ok(ShellWakeup::Ready(done)));
             }
-            if machine.context.poll_lapsed(cx).is_ready() {
-                return Poll::Ready(Err(End::Lost(Reason::NotOwner)));
+            if machine.context.poll_expired(cx).is_ready() {
+                return Poll::Ready(Err(RedisSessionEnd::Lost(Reason::NotOwner)));
             }
             if !machine.is_ending() && self.open.poll_outdated(cx).is_ready() {
-                return Poll::Ready(Ok(Woken::GoOn));
+                return Poll::Ready(Ok(ShellWakeup::GoOn));
             }
             is_shut = watches.iter_mut().any(|watch| watch.poll_shut(cx).is_ready());
             has_left = wake_on == WakeOn::Hangup && left.as_mut().poll(cx).is_ready();
@@ -203,21 +206,21 @@ impl Shell<'_> {
                 || client.is_ready(&machine.input, reads, cx)
                 || server.is_ready(machine.outbox.is_ready(), takes_replies, cx)
             {
-                return Poll::Ready(Ok(Woken::GoOn));
+                return Poll::Ready(Ok(ShellWakeup::GoOn));
             }
             let Some(deadline) = deadline else {
                 return Poll::Pending;
             };
             self.alarm.poll(cx, deadline).map(|()| match reply_deadline {
                 // The server has been silent for too long, so the commands that it has got are in doubt.
-                Some(late) if late <= Instant::now() => Err(End::Lost(Reason::UpstreamTimeout)),
-                _ if look_at == Some(deadline) => Ok(Woken::GoOn),
-                _ => Ok(Woken::Late),
+                Some(late) if late <= Instant::now() => Err(RedisSessionEnd::Lost(Reason::UpstreamTimeout)),
+                _ if recheck_at == Some(deadline) => Ok(ShellWakeup::GoOn),
+                _ => Ok(ShellWakeup::TimedOut),
             })
         })
         .await;
         if has_left {
-            machine.input.presence = Presence::Gone;
+            machine.input.presence = ClientPresence::Gone;
         } else if is_shut {
             machine.on_fence_shut(Instant::now());
         }

@@ -21,7 +21,7 @@ pub enum Rule {
 
 /// Something rare, which the runs have to reach if they are to show anything.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Scene {
+pub enum RareEvent {
     CutBeforeSending,
     CutInTheMiddle,
     CutInTlsRecord,
@@ -39,23 +39,23 @@ pub enum Scene {
     SlowReaderIsDropped,
 }
 
-impl Scene {
-    pub const ALL: [Scene; 15] = [
-        Scene::CutBeforeSending,
-        Scene::CutInTheMiddle,
-        Scene::CutInTlsRecord,
-        Scene::AdmittedAgain,
-        Scene::LargeCommand,
-        Scene::LongPipeline,
-        Scene::RaisedAhead,
-        Scene::TransactionRuns,
-        Scene::MultiIsRefused,
-        Scene::PopIsUnblocked,
-        Scene::PopRunsAfterUnblock,
-        Scene::PopIsRetried,
-        Scene::NewRules,
-        Scene::WriteRunsAfterItsConnection,
-        Scene::SlowReaderIsDropped,
+impl RareEvent {
+    pub const ALL: [RareEvent; 15] = [
+        RareEvent::CutBeforeSending,
+        RareEvent::CutInTheMiddle,
+        RareEvent::CutInTlsRecord,
+        RareEvent::AdmittedAgain,
+        RareEvent::LargeCommand,
+        RareEvent::LongPipeline,
+        RareEvent::RaisedAhead,
+        RareEvent::TransactionRuns,
+        RareEvent::MultiIsRefused,
+        RareEvent::PopIsUnblocked,
+        RareEvent::PopRunsAfterUnblock,
+        RareEvent::PopIsRetried,
+        RareEvent::NewRules,
+        RareEvent::WriteRunsAfterItsConnection,
+        RareEvent::SlowReaderIsDropped,
     ];
 }
 
@@ -79,7 +79,7 @@ pub struct Checker {
     pub marks: Marks,
     /// The first one.
     pub violation: Option<(Rule, String)>,
-    pub scenes: BTreeSet<Scene>,
+    pub scenes: BTreeSet<RareEvent>,
     pub history: Vec<String>,
 }
 
@@ -90,8 +90,8 @@ impl Checker {
         }
     }
 
-    pub fn note(&mut self, scene: Scene) {
-        self.scenes.insert(scene);
+    pub fn record(&mut self, event: RareEvent) {
+        self.scenes.insert(event);
     }
 
     /// A client makes a command. Returns its id.

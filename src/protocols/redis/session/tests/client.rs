@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
-use super::checker::{Checker, Rule, Scene};
+use super::checker::{Checker, RareEvent, Rule};
 use super::fences::RESOURCES;
-use crate::base::dice::Dice;
-use crate::wire::resp::{Replies, Value, write_command};
+use crate::base::seeded_rng::SeededRng;
+use crate::wire::resp::{ReplyParser, RespValue, write_command};
 
 #[derive(Default)]
 pub struct Client {
@@ -53,52 +53,52 @@ impl Client {
         self.expected.extend(expected);
     }
 
-    pub fn present(&mut self, token: u64, dice: &mut Dice) {
-        self.end_transaction(dice);
+    pub fn present(&mut self, token: u64, rng: &mut SeededRng) {
+        self.end_transaction(rng);
         self.token = Some(token);
-        let start = dice.pick(&["FENCE ", "CLIENT SETNAME fencing-token="]);
+        let start = rng.pick(&["FENCE ", "CLIENT SETNAME fencing-token="]);
         self.send(Some(Expected::Word("OK")), &format!("{start}{token}"));
     }
 
     /// Sends the next piece of work.
-    pub fn work(&mut self, dice: &mut Dice, checker: &mut Checker) {
+    pub fn work(&mut self, rng: &mut SeededRng, checker: &mut Checker) {
         if self.in_transaction {
-            return self.fill_transaction(dice, checker);
+            return self.fill_transaction(rng, checker);
         }
-        let resource = self.resource(dice);
-        match dice.below(100) {
-            0..35 => (0..=dice.below(4)).for_each(|_| self.touch(self.resource(dice), dice, checker)),
-            35..70 => self.transaction(dice, checker),
-            70..90 => self.pop(resource, dice, checker),
+        let resource = self.resource(rng);
+        match rng.below(100) {
+            0..35 => (0..=rng.below(4)).for_each(|_| self.touch(self.resource(rng), rng, checker)),
+            35..70 => self.transaction(rng, checker),
+            70..90 => self.pop(resource, rng, checker),
             90..94 => self.send(Some(Expected::Word("PONG")), "PING"),
             94..97 => {
                 self.send(None, "CLIENT REPLY SKIP");
-                self.touch(resource, dice, checker);
+                self.touch(resource, rng, checker);
                 self.expected.pop_back();
             }
             97..99 => {
-                checker.note(Scene::LongPipeline);
+                checker.record(RareEvent::LongPipeline);
                 (0..100).for_each(|_| self.set(resource, "v", checker));
             }
             _ => {
-                checker.note(Scene::LargeCommand);
+                checker.record(RareEvent::LargeCommand);
                 self.set(resource, &"v".repeat(100_000), checker);
             }
         }
     }
 
-    fn resource(&self, dice: &mut Dice) -> usize {
+    fn resource(&self, rng: &mut SeededRng) -> usize {
         match self.token {
-            Some(_) => dice.pick(&[0, 0, 0, 1, 2, 3]),
-            None => dice.pick(&[0, 2, 2, 2, 3, 3]),
+            Some(_) => rng.pick(&[0, 0, 0, 1, 2, 3]),
+            None => rng.pick(&[0, 2, 2, 2, 3, 3]),
         }
     }
 
-    fn touch(&mut self, resource: usize, dice: &mut Dice, checker: &mut Checker) {
-        let (name, writes) = match dice.below(8) {
+    fn touch(&mut self, resource: usize, rng: &mut SeededRng, checker: &mut Checker) {
+        let (name, writes) = match rng.below(8) {
             0 => ("GET", vec![]),
             1 => ("LRANGE", vec![]),
-            2 => ("DEL", vec![resource, self.resource(dice)]),
+            2 => ("DEL", vec![resource, self.resource(rng)]),
             _ => return self.set(resource, "v", checker),
         };
         let id = checker.begin(&writes, self.token, self.in_transaction);
@@ -115,9 +115,9 @@ impl Client {
         );
     }
 
-    fn pop(&mut self, resource: usize, dice: &mut Dice, checker: &mut Checker) {
+    fn pop(&mut self, resource: usize, rng: &mut SeededRng, checker: &mut Checker) {
         let id = checker.begin(&[resource], self.token, self.in_transaction);
-        let (expected, timeout) = dice.pick(&[
+        let (expected, timeout) = rng.pick(&[
             (Expected::Data { id }, "0"),
             (Expected::PopWithTimeout { id }, "0.1"),
         ]);
@@ -127,30 +127,30 @@ impl Client {
         );
     }
 
-    fn transaction(&mut self, dice: &mut Dice, checker: &mut Checker) {
+    fn transaction(&mut self, rng: &mut SeededRng, checker: &mut Checker) {
         self.in_transaction = true;
         self.send(Some(Expected::Multi), "MULTI");
-        if let Some(token) = self.token.filter(|_| dice.one_in(3)) {
+        if let Some(token) = self.token.filter(|_| rng.one_in(3)) {
             self.send(Some(Expected::Word("OK")), &format!("FENCE {token}"));
         }
-        self.fill_transaction(dice, checker);
+        self.fill_transaction(rng, checker);
     }
 
-    fn fill_transaction(&mut self, dice: &mut Dice, checker: &mut Checker) {
-        for _ in 0..dice.below(4) {
-            let resource = self.resource(dice);
-            match dice.one_in(12) {
-                true => self.pop(resource, dice, checker),
-                false => self.touch(resource, dice, checker),
+    fn fill_transaction(&mut self, rng: &mut SeededRng, checker: &mut Checker) {
+        for _ in 0..rng.below(4) {
+            let resource = self.resource(rng);
+            match rng.one_in(12) {
+                true => self.pop(resource, rng, checker),
+                false => self.touch(resource, rng, checker),
             }
         }
-        if !dice.one_in(5) {
-            self.end_transaction(dice);
+        if !rng.one_in(5) {
+            self.end_transaction(rng);
         }
     }
 
-    pub fn end_transaction(&mut self, dice: &mut Dice) {
-        match dice.one_in(8) {
+    pub fn end_transaction(&mut self, rng: &mut SeededRng) {
+        match rng.one_in(8) {
             _ if !std::mem::take(&mut self.in_transaction) => {}
             true => self.send(Some(Expected::Discard), "DISCARD"),
             false => self.send(Some(Expected::Exec), "EXEC"),
@@ -159,8 +159,8 @@ impl Client {
 
     /// Reads the whole replies that have come.
     pub fn read(&mut self, checker: &mut Checker) {
-        while let Ok((len, true)) = Replies::default().read(&self.unread) {
-            let reply = Value::read(&self.unread[..len]).unwrap();
+        while let Ok((len, true)) = ReplyParser::default().read(&self.unread) {
+            let reply = RespValue::read(&self.unread[..len]).unwrap();
             let text = self.unread.drain(..len).as_slice().escape_ascii().to_string();
             let expected = self.expected.pop_front();
             checker
@@ -174,7 +174,7 @@ impl Client {
     }
 
     /// Whether the reply can belong to such a command.
-    fn take(&mut self, expected: Expected, reply: &Value, checker: &mut Checker) -> bool {
+    fn take(&mut self, expected: Expected, reply: &RespValue, checker: &mut Checker) -> bool {
         let has_no_effect = reply.has_code("FENCED") || reply.has_code("ERR") || reply.has_code("NOPERM");
         self.has_failure |= has_no_effect;
         if let Some(id) = expected
@@ -188,7 +188,7 @@ impl Client {
                 self.has_failure = false;
                 has_no_effect || reply.as_str() == Some("OK")
             }
-            (Expected::Exec, Value::List(replies)) => {
+            (Expected::Exec, RespValue::List(replies)) => {
                 checker.require(!self.has_failure, Rule::RefusedHasNotRun, || {
                     "a part of a transaction has run".into()
                 });
@@ -209,7 +209,7 @@ impl Client {
                 true
             }
             (Expected::Word(word), _) => has_no_effect || reply.as_str() == Some(word),
-            (Expected::PopWithTimeout { id }, Value::Null) => {
+            (Expected::PopWithTimeout { id }, RespValue::Null) => {
                 checker.refused(id);
                 true
             }

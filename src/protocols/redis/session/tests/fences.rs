@@ -5,13 +5,15 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use crate::base::{Reason, Token};
-use crate::decide::rules::redis::{Act, Key};
-use crate::decide::rules::verdict::{Claims, Merged};
+use crate::decide::rules::redis::{CommandKey, RedisRuleInput};
+use crate::decide::rules::verdict::{MergedClaim, RequestClaims};
 use crate::gate::admission::Refusal;
-use crate::gate::upstream::queued::Commit;
-use crate::marks::keeper::{Cut, Refused};
-use crate::protocols::redis::credentials::{LoggedIn, User};
-use crate::protocols::redis::session::machine::{Context, Denial, Event, Permit, Profile, Resource};
+use crate::gate::upstream::queued::CommitPoint;
+use crate::marks::keeper::{AdmissionError, FlightCut};
+use crate::protocols::redis::credentials::{CheckedRedisLogin, RedisUser};
+use crate::protocols::redis::session::machine::{
+    ClientProfile, CommandResource, FenceDenial, MachineContext, MachineEvent, MachineFlight,
+};
 
 /// Writes to `free` need no token. Only the new rules take `new`.
 pub const RESOURCES: [&str; 4] = ["lock:0", "lock:1", "free:0", "new:0"];
@@ -71,10 +73,10 @@ struct Part {
 }
 
 impl Gate {
-    fn part(&self, resource: &Resource) -> Part {
+    fn part(&self, resource: &CommandResource) -> Part {
         let index = RESOURCES
             .iter()
-            .position(|name| *name == resource.ask().name)
+            .position(|name| *name == resource.as_claim().name)
             .unwrap();
         Part {
             resource: index,
@@ -84,7 +86,7 @@ impl Gate {
     }
 
     /// Starts the raises of a request whose tokens are not stale.
-    pub fn raise(&self, resources: &[Resource]) {
+    pub fn raise(&self, resources: &[CommandResource]) {
         for Part { resource, token, .. } in resources.iter().map(|resource| self.part(resource)) {
             let mark = &mut self.fences.borrow_mut().marks[resource];
             mark.highest = mark.highest.max(token.unwrap_or(0));
@@ -103,10 +105,10 @@ impl Gate {
     }
 }
 
-impl Context for Gate {
+impl MachineContext for Gate {
     type Flight = Flight;
 
-    fn admit(&mut self, resources: &[Resource], write: bool) -> Option<Flight> {
+    fn admit(&mut self, resources: &[CommandResource], write: bool) -> Option<Flight> {
         let mut parts: Vec<Part> = resources.iter().map(|resource| self.part(resource)).collect();
         parts.iter().all(|part| self.is_open(part)).then(|| {
             parts.retain(|_| write);
@@ -122,22 +124,22 @@ impl Context for Gate {
     fn admit_into(
         &mut self,
         flight: &mut Flight,
-        claim: Merged<'_>,
+        claim: MergedClaim<'_>,
         write: bool,
         _: Option<&Flight>,
     ) -> bool {
-        let admitted = self.admit(&[Resource::of(&claim)], write);
+        let admitted = self.admit(&[CommandResource::of(&claim)], write);
         admitted.map(|admitted| *flight = admitted).is_some()
     }
 
-    fn look(&self, resources: &[Resource]) -> Option<Refused> {
+    fn check_tokens(&self, resources: &[CommandResource]) -> Option<AdmissionError> {
         resources.iter().enumerate().find_map(|(index, resource)| {
             let highest = self.highest(&self.part(resource));
-            (resource.held()?.token < highest).then_some(Refused::Stale { index, highest })
+            (resource.held()?.token < highest).then_some(AdmissionError::Stale { index, highest })
         })
     }
 
-    fn describe(&self, denial: Denial, _: &[Resource]) -> Refusal {
+    fn describe(&self, denial: FenceDenial, _: &[CommandResource]) -> Refusal {
         Refusal::new(Reason::StaleToken, format!("{denial:?}"))
     }
 
@@ -149,11 +151,11 @@ impl Context for Gate {
         false
     }
 
-    fn leave_in_doubt(&mut self, _: Flight, _: &[Resource]) -> Instant {
+    fn leave_in_doubt(&mut self, _: Flight, _: &[CommandResource]) -> Instant {
         unreachable!("the server has no modules");
     }
 
-    fn check_login(&self, _: Option<User>, _: bool) -> Option<LoggedIn> {
+    fn check_login(&self, _: Option<RedisUser>, _: bool) -> Option<CheckedRedisLogin> {
         None
     }
 
@@ -163,18 +165,18 @@ impl Context for Gate {
 
     fn report_command<'k>(
         &mut self,
-        _: &Act<'_>,
-        _: impl Iterator<Item = Key<'k>>,
-        _: &Claims,
-        _: &Profile,
+        _: &RedisRuleInput<'_>,
+        _: impl Iterator<Item = CommandKey<'k>>,
+        _: &RequestClaims,
+        _: &ClientProfile,
         _: bool,
     ) {
     }
 
-    fn report(&mut self, _: Event<'_>) {}
+    fn report(&mut self, _: MachineEvent<'_>) {}
 }
 
-impl Permit for Flight {
+impl MachineFlight for Flight {
     fn unfenced() -> Flight {
         Flight::default()
     }
@@ -200,13 +202,13 @@ impl Permit for Flight {
         self.gate.as_ref().is_none_or(is_open)
     }
 
-    fn cut(&self) -> Cut {
+    fn cut(&self) -> FlightCut {
         let gate = self.gate.as_ref().unwrap();
         let index = self.parts.iter().position(|part| !gate.is_open(part)).unwrap();
         let highest = gate.highest(&self.parts[index]);
         match self.parts[index].token {
-            Some(_) => Cut::Stale { index, highest },
-            None => Cut::Fenced { index },
+            Some(_) => FlightCut::Stale { index, highest },
+            None => FlightCut::Fenced { index },
         }
     }
 
@@ -217,8 +219,8 @@ impl Permit for Flight {
     }
 }
 
-impl Commit for Flight {
-    fn commit(&mut self) -> Result<(), Cut> {
+impl CommitPoint for Flight {
+    fn commit(&mut self) -> Result<(), FlightCut> {
         let Some(gate) = self.gate.as_ref().filter(|_| !self.is_committed) else {
             return Ok(());
         };

@@ -26,7 +26,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::panic::catch_unwind;
 
-use self::checker::{Rule, Scene};
+use self::checker::{RareEvent, Rule};
 use self::world::World;
 
 /// A deliberate mistake in the machine, which the simulation must find.
@@ -72,7 +72,7 @@ fn no_order_of_events_breaks_a_rule() {
         scenes.extend(checker.scenes);
     }
     if seeds() == (0..RUNS) {
-        assert_eq!(scenes, Scene::ALL.into(), "the runs must reach each scene");
+        assert_eq!(scenes, RareEvent::ALL.into(), "the runs must reach each scene");
     }
 }
 

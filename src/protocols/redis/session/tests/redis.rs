@@ -3,11 +3,11 @@
 
 use std::collections::VecDeque;
 
-use super::checker::{Checker, Scene};
+use super::checker::{Checker, RareEvent};
 use super::fences::Marks;
-use crate::decide::rules::redis::Table;
+use crate::decide::rules::redis::CommandTable;
 use crate::protocols::redis::tables;
-use crate::wire::resp::{Read, Requests, Value};
+use crate::wire::resp::{CommandParser, CommandStatus, RespValue};
 
 #[derive(Default)]
 pub struct Redis {
@@ -22,7 +22,7 @@ pub struct Redis {
 pub struct Connection {
     /// A command of which only a part was sent.
     partial: Vec<u8>,
-    parser: Requests,
+    parser: CommandParser,
     /// The whole commands on their way.
     arriving: VecDeque<Command>,
     state: State,
@@ -59,13 +59,25 @@ const COMMANDS: [(&str, &str, i64); 5] = [
     ("blpop", "write blocking", -2),
 ];
 
-pub fn table() -> Table {
+pub fn table() -> CommandTable {
     let entries = COMMANDS.map(|(name, flags, last)| {
-        let flags = Value::List(flags.split(' ').map(|flag| Value::Text(flag.into())).collect());
-        let [arity, first, last, step] = [-2, 1, last, 1].map(Value::Integer);
-        Value::List(vec![Value::Text(name.into()), arity, flags, first, last, step])
+        let flags = RespValue::List(
+            flags
+                .split(' ')
+                .map(|flag| RespValue::Text(flag.into()))
+                .collect(),
+        );
+        let [arity, first, last, step] = [-2, 1, last, 1].map(RespValue::Integer);
+        RespValue::List(vec![
+            RespValue::Text(name.into()),
+            arity,
+            flags,
+            first,
+            last,
+            step,
+        ])
     });
-    tables::read(&Value::List(entries.into())).unwrap()
+    tables::read(&RespValue::List(entries.into())).unwrap()
 }
 
 impl Redis {
@@ -87,10 +99,10 @@ impl Redis {
             return;
         }
         if was_unblocked {
-            checker.note(Scene::PopRunsAfterUnblock);
+            checker.record(RareEvent::PopRunsAfterUnblock);
         }
         if writes && connection.is_abandoned {
-            checker.note(Scene::WriteRunsAfterItsConnection);
+            checker.record(RareEvent::WriteRunsAfterItsConnection);
         }
         connection.state = State::Ready;
         let command = connection.arriving.pop_front().unwrap();
@@ -99,7 +111,7 @@ impl Redis {
             .push(format!("server {id} takes {:.30}", command.words.join(" ")));
         let reply = match (&*command.words[0], &mut connection.transaction) {
             ("MULTI", _) if self.refuses_multi => {
-                checker.note(Scene::MultiIsRefused);
+                checker.record(RareEvent::MultiIsRefused);
                 "-NOPERM this user has no permissions to run the 'multi' command\r\n".into()
             }
             ("MULTI", Some(_)) => "-ERR MULTI calls can not be nested\r\n".into(),
@@ -113,7 +125,7 @@ impl Redis {
                 "+OK\r\n".into()
             }
             ("EXEC", transaction) => {
-                checker.note(Scene::TransactionRuns);
+                checker.record(RareEvent::TransactionRuns);
                 let queued = transaction.take().unwrap();
                 let replies = queued
                     .iter()
@@ -150,7 +162,7 @@ impl Connection {
     pub fn receive(&mut self, bytes: &mut Vec<u8>, marks: &Marks) {
         self.partial.append(bytes);
         // After bytes that are no RESP, it reads no more.
-        while let Ok(Read::Command(len)) = self.parser.read(&self.partial) {
+        while let Ok(CommandStatus::Command(len)) = self.parser.read(&self.partial) {
             let words = self.parser.words(&self.partial);
             let words = words.map(|word| String::from_utf8_lossy(&word[..word.len().min(30)]).into());
             self.arriving.push_back(Command {
@@ -168,7 +180,7 @@ impl Connection {
             State::Postponed { .. } => State::Postponed { was_unblocked: true },
             State::Ready | State::Closed => return,
         };
-        checker.note(Scene::PopIsUnblocked);
+        checker.record(RareEvent::PopIsUnblocked);
         self.replies
             .extend(b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n");
     }

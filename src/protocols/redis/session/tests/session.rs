@@ -4,32 +4,33 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::checker::{Checker, Scene};
+use super::checker::{Checker, RareEvent};
 use super::client::Client;
 use super::fences::{Flight, Gate};
 use super::redis::Connection;
 use super::socket::ServerSocket;
-use crate::base::dice::Dice;
-use crate::base::{Buf, Reason};
-use crate::decide::rules::Sender;
-use crate::decide::rules::redis::{RedisRules, Table};
-use crate::gate::upstream::Sent;
-use crate::gate::upstream::queued::{self, Socket};
-use crate::protocols::redis::error_reply::ErrorReply;
+use crate::base::seeded_rng::SeededRng;
+use crate::base::{ByteBuf, Reason};
+use crate::decide::rules::ClientIdentity;
+use crate::decide::rules::redis::{CommandTable, RedisRules};
+use crate::gate::upstream::SendOutcome;
+use crate::gate::upstream::queued::{self, SendSocket};
+use crate::protocols::redis::error_reply::RedisRefusal;
 use crate::protocols::redis::session::machine::{
-    Answer, ClientId, Config, Context, End, Link, Machine, Need, NotSent, Permit, Presence, RecordStage,
-    Reload, Request, SavedState, Taken, Waiting,
+    AdmissionRequest, ClientIdState, ClientPresence, CommandNeed, InputProgress, MachineConfig,
+    MachineContext, MachineFlight, NeedResult, NotSent, PendingReload, RecordStage, RedisMachine,
+    RedisSessionEnd, SavedMachineState, ServerConnKind, WaitingCommand,
 };
-use crate::wire::resp::addresses::Piece;
+use crate::wire::resp::addresses::ReplyPiece;
 
 pub struct Session {
-    pub machine: Machine<'static, Gate>,
+    pub machine: RedisMachine<'static, Gate>,
     pub rules: &'static Arc<RedisRules>,
     disconnects_in_outages: bool,
-    pub waiting: Option<Box<Waiting<Flight>>>,
+    pub waiting: Option<Box<WaitingCommand<Flight>>>,
     pub client: Client,
     socket: ServerSocket,
-    inbox: Buf,
+    inbox: ByteBuf,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -46,12 +47,12 @@ pub enum Step {
 }
 
 /// What a step can use.
-pub struct Surroundings<'w> {
+pub struct StepEnv<'w> {
     pub server: &'w mut Connection,
-    pub table: &'w Arc<Table>,
+    pub table: &'w Arc<CommandTable>,
     pub latest_rules: &'static Arc<RedisRules>,
     pub checker: &'w mut Checker,
-    pub dice: &'w mut Dice,
+    pub rng: &'w mut SeededRng,
     pub now: Instant,
     /// Nothing fails, and each socket takes all.
     pub is_calm: bool,
@@ -71,72 +72,67 @@ impl Step {
     ];
 }
 
-impl Surroundings<'_> {
-    fn fails(&mut self, cases: usize) -> bool {
-        !self.is_calm && self.dice.one_in(cases)
+impl StepEnv<'_> {
+    fn fails(&mut self, odds: usize) -> bool {
+        !self.is_calm && self.rng.one_in(odds)
     }
 
     /// How many bytes a socket moves.
     fn chunk(&mut self) -> usize {
         match self.fails(3) {
-            true => self.dice.pick(&[0, 1, 7, 20, 45, 90, 70_000]),
+            true => self.rng.pick(&[0, 1, 7, 20, 45, 90, 70_000]),
             false => 160_000,
         }
     }
 }
 
 impl Session {
-    pub fn new(gate: Gate, around: &mut Surroundings<'_>) -> Session {
-        let disconnects_in_outages = around.dice.one_in(2);
-        let config = config(around.latest_rules, disconnects_in_outages);
+    pub fn new(gate: Gate, env: &mut StepEnv<'_>) -> Session {
+        let disconnects_in_outages = env.rng.one_in(2);
+        let config = config(env.latest_rules, disconnects_in_outages);
         let mut socket = ServerSocket::default();
-        socket.has_tls = around.dice.one_in(2);
+        socket.has_tls = env.rng.one_in(2);
         Session {
-            machine: Machine::new(gate, config, SavedState::default(), around.now),
-            rules: around.latest_rules,
+            machine: RedisMachine::new(gate, config, SavedMachineState::default(), env.now),
+            rules: env.latest_rules,
             disconnects_in_outages,
             waiting: None,
             client: Client::default(),
             socket,
-            inbox: Buf::default(),
+            inbox: ByteBuf::default(),
         }
     }
 
-    /// After [`End::Replaced`].
-    pub fn renew(mut self, around: &Surroundings<'_>) -> Session {
-        self.rules = around.latest_rules;
+    /// After [`RedisSessionEnd::Replaced`].
+    pub fn renew(mut self, env: &StepEnv<'_>) -> Session {
+        self.rules = env.latest_rules;
         let config = config(self.rules, self.disconnects_in_outages);
-        self.machine = Machine::new(
-            self.machine.context.clone(),
-            config,
-            self.machine.save(),
-            around.now,
-        );
+        self.machine = RedisMachine::new(self.machine.context.clone(), config, self.machine.save(), env.now);
         self
     }
 
-    pub fn step(&mut self, step: Step, around: &mut Surroundings<'_>) -> Result<(), End> {
-        self.machine.reload = (!Arc::ptr_eq(self.rules, around.latest_rules)).then(|| Reload {
-            rules: Arc::clone(around.latest_rules),
+    pub fn step(&mut self, step: Step, env: &mut StepEnv<'_>) -> Result<(), RedisSessionEnd> {
+        self.machine.reload = (!Arc::ptr_eq(self.rules, env.latest_rules)).then(|| PendingReload {
+            rules: Arc::clone(env.latest_rules),
             keeps_session: true,
         });
         match step {
-            Step::ReadCommands => self.read_commands(around.chunk()),
-            Step::TakeCommands => self.take_commands(around)?,
-            Step::MeetNeed => self.meet_need(around)?,
-            Step::Send => self.send(around),
-            Step::TakeReplies => self.take_replies(around)?,
-            Step::WatchFences => self.watch_fences(around)?,
-            Step::Unblock => self.unblock(around)?,
-            Step::AdmitAgain => self.admit_again(around),
-            Step::ClientReads => self.client.read(around.checker),
+            Step::ReadCommands => self.read_commands(env.chunk()),
+            Step::TakeCommands => self.take_commands(env)?,
+            Step::MeetNeed => self.meet_need(env)?,
+            Step::Send => self.send(env),
+            Step::TakeReplies => self.take_replies(env)?,
+            Step::WatchFences => self.watch_fences(env)?,
+            Step::Unblock => self.unblock(env)?,
+            Step::AdmitAgain => self.admit_again(env),
+            Step::ClientReads => self.client.read(env.checker),
         }
-        if self.machine.input.presence == Presence::Gone {
+        if self.machine.input.presence == ClientPresence::Gone {
             self.client.unread.clear();
-            self.machine.on_client_gone(around.now)?;
+            self.machine.on_client_gone(env.now)?;
         }
         match self.machine.is_finished() {
-            true => Err(End::Order),
+            true => Err(RedisSessionEnd::Graceful),
             false => Ok(()),
         }
     }
@@ -158,33 +154,33 @@ impl Session {
         }
     }
 
-    fn take_commands(&mut self, around: &mut Surroundings<'_>) -> Result<(), End> {
+    fn take_commands(&mut self, env: &mut StepEnv<'_>) -> Result<(), RedisSessionEnd> {
         if self.waiting.is_some() {
             return Ok(());
         }
         if self.machine.waits_for_new_rules() && self.machine.pending.is_empty() {
-            return Err(End::Replaced);
+            return Err(RedisSessionEnd::Replaced);
         }
-        if let Taken::Waiting(waiting) = self.machine.take_commands(self.takes_replies(), around.now)? {
+        if let InputProgress::Waiting(waiting) = self.machine.take_commands(self.takes_replies(), env.now)? {
             self.waiting = Some(waiting);
         }
         Ok(())
     }
 
-    fn meet_need(&mut self, around: &mut Surroundings<'_>) -> Result<(), End> {
+    fn meet_need(&mut self, env: &mut StepEnv<'_>) -> Result<(), RedisSessionEnd> {
         let Some(waiting) = self.waiting.take() else {
             return Ok(());
         };
-        let Some(answer) = self.answer(&waiting, around) else {
+        let Some(reply) = self.answer(&waiting, env) else {
             self.waiting = Some(waiting);
             return Ok(());
         };
         match self
             .machine
-            .resume(*waiting, answer.map_err(NotSent::from), around.now)?
+            .resume(*waiting, reply.map_err(NotSent::from), env.now)?
         {
-            Taken::Waiting(next) => self.waiting = Some(next),
-            Taken::Something | Taken::Nothing => {}
+            InputProgress::Waiting(next) => self.waiting = Some(next),
+            InputProgress::Something | InputProgress::Nothing => {}
         }
         Ok(())
     }
@@ -192,46 +188,50 @@ impl Session {
     /// `None` if the command has to wait on.
     fn answer(
         &mut self,
-        waiting: &Waiting<Flight>,
-        around: &mut Surroundings<'_>,
-    ) -> Option<Result<Answer<Flight>, ErrorReply>> {
+        waiting: &WaitingCommand<Flight>,
+        env: &mut StepEnv<'_>,
+    ) -> Option<Result<NeedResult<Flight>, RedisRefusal>> {
         let server = &mut self.machine.server;
         match waiting.need {
-            Need::Server(_) | Need::Place | Need::Record if around.fails(40) => {
-                let reason = around.dice.pick(&[Reason::StoreUnavailable, Reason::Overloaded]);
-                return Some(Err(ErrorReply::new(reason, "")));
+            CommandNeed::Server(_) | CommandNeed::Slot | CommandNeed::Record if env.fails(40) => {
+                let reason = env.rng.pick(&[Reason::StoreUnavailable, Reason::Overloaded]);
+                return Some(Err(RedisRefusal::new(reason, "")));
             }
-            Need::Server(_) if server.link == Link::Closed => {
-                server.link = if around.fails(8) { Link::Spare } else { Link::Open };
-                server.table = Some(Arc::clone(around.table));
+            CommandNeed::Server(_) if server.conn_kind == ServerConnKind::Closed => {
+                server.conn_kind = if env.fails(8) {
+                    ServerConnKind::Spare
+                } else {
+                    ServerConnKind::Open
+                };
+                server.table = Some(Arc::clone(env.table));
                 server.record = RecordStage::Answered;
-                server.is_killable = around.dice.one_in(2);
+                server.is_killable = env.rng.one_in(2);
                 // The gate's own login.
-                self.socket.sent = around.dice.pick(&[0, 60]);
+                self.socket.sent = env.rng.pick(&[0, 60]);
                 self.machine.outbox.begin_at(self.socket.sent);
             }
-            Need::Place => server.link = Link::Open,
-            Need::Record => server.record = RecordStage::Done,
-            Need::Pause { .. } => around.checker.note(Scene::PopIsRetried),
-            Need::Flight => {
-                self.raise_ahead(waiting, around);
-                let outcome = self.arrive(waiting.request(), around)?;
-                return Some(outcome.map(|flight| Answer::Flight {
+            CommandNeed::Slot => server.conn_kind = ServerConnKind::Open,
+            CommandNeed::Record => server.record = RecordStage::Done,
+            CommandNeed::Pause { .. } => env.checker.record(RareEvent::PopIsRetried),
+            CommandNeed::Flight => {
+                self.raise_ahead(waiting, env);
+                let outcome = self.arrive(waiting.request(), env)?;
+                return Some(outcome.map(|flight| NeedResult::Flight {
                     flight,
                     has_raised: false,
                 }));
             }
             need => unreachable!("no command of the clients has {need:?}"),
         }
-        Some(Ok(Answer::Ready))
+        Some(Ok(NeedResult::Ready))
     }
 
-    fn raise_ahead(&mut self, waiting: &Waiting<Flight>, around: &mut Surroundings<'_>) {
+    fn raise_ahead(&mut self, waiting: &WaitingCommand<Flight>, env: &mut StepEnv<'_>) {
         let gate = self.machine.context.clone();
-        if self.machine.may_look_ahead(waiting) && around.dice.one_in(2) {
-            let is_not_stale = |request: &Request| gate.look(&request.resources).is_none();
+        if self.machine.may_look_ahead(waiting) && env.rng.one_in(2) {
+            let is_not_stale = |request: &AdmissionRequest| gate.check_tokens(&request.resources).is_none();
             for upcoming in self.machine.look_ahead(waiting, 4, is_not_stale) {
-                around.checker.note(Scene::RaisedAhead);
+                env.checker.record(RareEvent::RaisedAhead);
                 gate.raise(&upcoming.request.resources);
             }
         }
@@ -240,98 +240,100 @@ impl Session {
     /// `None` while the request waits at its fences.
     fn arrive(
         &mut self,
-        request: &Request,
-        around: &mut Surroundings<'_>,
-    ) -> Option<Result<Flight, ErrorReply>> {
+        request: &AdmissionRequest,
+        env: &mut StepEnv<'_>,
+    ) -> Option<Result<Flight, RedisRefusal>> {
         let gate = &mut self.machine.context;
-        if gate.look(&request.resources).is_some() {
-            return Some(Err(ErrorReply::new(Reason::StaleToken, "")));
+        if gate.check_tokens(&request.resources).is_some() {
+            return Some(Err(RedisRefusal::new(Reason::StaleToken, "")));
         }
         gate.raise(&request.resources);
         match gate.admit(&request.resources, request.write) {
             Some(flight) => Some(Ok(flight)),
-            None => around
+            None => env
                 .fails(10)
-                .then(|| Err(ErrorReply::new(Reason::Draining, ""))),
+                .then(|| Err(RedisRefusal::new(Reason::Draining, ""))),
         }
     }
 
-    fn admit_again(&mut self, around: &mut Surroundings<'_>) {
+    fn admit_again(&mut self, env: &mut StepEnv<'_>) {
         if self.machine.outbox.is_paused
-            && let Some(outcome) = self.arrive(&self.machine.paused_request(), around)
+            && let Some(outcome) = self.arrive(&self.machine.paused_request(), env)
         {
-            around.checker.note(Scene::AdmittedAgain);
+            env.checker.record(RareEvent::AdmittedAgain);
             self.machine.on_admitted_again(Some(outcome));
         }
     }
 
-    fn send(&mut self, around: &mut Surroundings<'_>) {
+    fn send(&mut self, env: &mut StepEnv<'_>) {
         if !self.machine.outbox.is_ready() {
             return;
         }
-        self.socket.room = around.chunk();
+        self.socket.room = env.chunk();
         let (requests, outbox) = self.machine.unsent(self.socket.sent());
         let result = queued::send(&mut self.socket, requests, outbox);
-        let is_cut = matches!(result, Sent::Cut(_));
+        let is_cut = matches!(result, SendOutcome::Cut(_));
         let is_sealed = self.socket.sealed() > 0;
         self.machine
-            .on_sent(result, self.socket.sent(), is_sealed, around.now);
+            .on_sent(result, self.socket.sent(), is_sealed, env.now);
         let marks = self.machine.context.fences.borrow().marks;
-        around.server.receive(&mut self.socket.taken, &marks);
+        env.server.receive(&mut self.socket.taken, &marks);
         match (is_cut, is_sealed, self.machine.is_ending()) {
             (false, ..) => {}
-            (true, true, _) => around.checker.note(Scene::CutInTlsRecord),
-            (true, false, true) => around.checker.note(Scene::CutInTheMiddle),
-            (true, false, false) => around.checker.note(Scene::CutBeforeSending),
+            (true, true, _) => env.checker.record(RareEvent::CutInTlsRecord),
+            (true, false, true) => env.checker.record(RareEvent::CutInTheMiddle),
+            (true, false, false) => env.checker.record(RareEvent::CutBeforeSending),
         }
     }
 
-    fn take_replies(&mut self, around: &mut Surroundings<'_>) -> Result<(), End> {
-        let len = around.server.replies.len().min(around.chunk());
+    fn take_replies(&mut self, env: &mut StepEnv<'_>) -> Result<(), RedisSessionEnd> {
+        let len = env.server.replies.len().min(env.chunk());
         if self.takes_replies() && len > 0 {
-            self.inbox.end().extend(around.server.replies.drain(..len));
-            self.machine.on_read(around.now);
+            self.inbox.end().extend(env.server.replies.drain(..len));
+            self.machine.on_read(env.now);
         }
         self.machine
             .take_replies(&mut self.inbox, &mut |piece| match piece {
-                Piece::Plain(bytes) => self.client.unread.extend(bytes),
-                Piece::Listing(..) => unreachable!("the server is in no cluster"),
+                ReplyPiece::Plain(bytes) => self.client.unread.extend(bytes),
+                ReplyPiece::Listing(..) => unreachable!("the server is in no cluster"),
             })?;
-        match around.server.is_closed() && around.server.replies.is_empty() {
+        match env.server.is_closed() && env.server.replies.is_empty() {
             true => self.machine.on_server_closed(),
             false => Ok(()),
         }
     }
 
-    fn watch_fences(&mut self, around: &mut Surroundings<'_>) -> Result<(), End> {
+    fn watch_fences(&mut self, env: &mut StepEnv<'_>) -> Result<(), RedisSessionEnd> {
         let takes_replies = self.takes_replies();
         if self
             .machine
             .flights_to_watch(takes_replies)
             .any(|flight| !flight.is_current())
         {
-            self.machine.on_fence_shut(around.now);
-            if self.machine.input.presence == Presence::Gone && !takes_replies {
-                around.checker.note(Scene::SlowReaderIsDropped);
+            self.machine.on_fence_shut(env.now);
+            if self.machine.input.presence == ClientPresence::Gone && !takes_replies {
+                env.checker.record(RareEvent::SlowReaderIsDropped);
             }
         }
-        self.machine.on_stall(takes_replies, around.now).map(drop)
+        self.machine.on_stall(takes_replies, env.now).map(drop)
     }
 
-    fn unblock(&mut self, around: &mut Surroundings<'_>) -> Result<(), End> {
+    fn unblock(&mut self, env: &mut StepEnv<'_>) -> Result<(), RedisSessionEnd> {
         match self.machine.server.client_id {
             _ if self.machine.pending.unblocking_since().is_none() => {}
-            ClientId::Known(_) => around.server.unblock(around.checker),
-            ClientId::NotAsked | ClientId::Unknown => return Err(End::Lost(Reason::UpstreamFailed)),
+            ClientIdState::Known(_) => env.server.unblock(env.checker),
+            ClientIdState::NotAsked | ClientIdState::Unknown => {
+                return Err(RedisSessionEnd::Lost(Reason::UpstreamFailed));
+            }
         }
         Ok(())
     }
 }
 
-fn config(rules: &'static RedisRules, disconnects_in_outages: bool) -> Config<'static> {
-    Config {
+fn config(rules: &'static RedisRules, disconnects_in_outages: bool) -> MachineConfig<'static> {
+    MachineConfig {
         rules,
-        sender: Sender::at(Ipv4Addr::LOCALHOST.into()),
+        sender: ClientIdentity::at(Ipv4Addr::LOCALHOST.into()),
         checks_logins: false,
         has_credentials: false,
         has_proof: true,

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use crate::gate::upstream::queued::Socket;
+use crate::gate::upstream::queued::SendSocket;
 
 #[derive(Default)]
 pub struct ServerSocket {
@@ -20,7 +20,7 @@ pub struct ServerSocket {
 
 const RECORD_MAX: usize = 4096;
 
-impl Socket for ServerSocket {
+impl SendSocket for ServerSocket {
     fn sent(&self) -> u64 {
         self.sent
     }

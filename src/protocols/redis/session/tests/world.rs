@@ -5,16 +5,18 @@ use std::rc::Rc;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-use super::checker::{Checker, Rule, Scene};
+use super::checker::{Checker, RareEvent, Rule};
 use super::fences::{Fences, Gate, RESOURCES};
 use super::redis::{self, Redis};
-use super::session::{Session, Step, Surroundings};
-use crate::base::dice::Dice;
+use super::session::{Session, Step, StepEnv};
+use crate::base::seeded_rng::SeededRng;
 use crate::config;
-use crate::decide::rules::redis::{RedisRules, Table};
+use crate::decide::rules::redis::{CommandTable, RedisRules};
 use crate::gate::entry;
-use crate::protocols::redis::Settings;
-use crate::protocols::redis::session::machine::{End, Need, Presence, Stop};
+use crate::protocols::redis::RedisSettings;
+use crate::protocols::redis::session::machine::{
+    ClientPresence, CommandNeed, RedisSessionEnd, ShutdownStage,
+};
 
 pub struct World {
     /// A client whose connection has ended comes again.
@@ -24,12 +26,12 @@ pub struct World {
     rules: &'static Arc<RedisRules>,
     last_token: u64,
     checker: Checker,
-    dice: Dice,
+    rng: SeededRng,
     now: Instant,
     is_calm: bool,
 }
 
-static TABLE: LazyLock<Arc<Table>> = LazyLock::new(|| Arc::new(redis::table()));
+static TABLE: LazyLock<Arc<CommandTable>> = LazyLock::new(|| Arc::new(redis::table()));
 
 /// The rules at the start, the same once more, and stricter ones.
 static RULES: LazyLock<[Arc<RedisRules>; 3]> = LazyLock::new(|| [rules(2), rules(2), rules(3)]);
@@ -49,7 +51,7 @@ fn rules(count: usize) -> Arc<RedisRules> {
     );
     let protocols = [&entry::<crate::protocols::redis::Redis>()];
     let (config, _warnings) = config::parse("test", &text, &|_| None, &protocols).unwrap();
-    let settings: &Settings = config.listeners[0].settings.as_any().downcast_ref().unwrap();
+    let settings: &RedisSettings = config.listeners[0].settings.as_any().downcast_ref().unwrap();
     Arc::clone(&settings.rules)
 }
 
@@ -62,7 +64,7 @@ impl World {
             rules: &RULES[0],
             last_token: 1,
             checker: Checker::default(),
-            dice: Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15)),
+            rng: SeededRng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15)),
             now: Instant::now(),
             is_calm: false,
         }
@@ -82,22 +84,22 @@ impl World {
     }
 
     fn random_step(&mut self) {
-        let index = self.dice.below(self.sessions.len());
+        let index = self.rng.below(self.sessions.len());
         let connection = self.sessions[index]
             .as_ref()
             .map(|session| session.machine.context.connection);
         let marks = self.fences.borrow().marks;
-        match (self.dice.below(100), connection) {
+        match (self.rng.below(100), connection) {
             (_, None) => self.connect(index),
             (0..6, _) => self.work(index),
             (6..62, _) => {
-                let step = self.dice.pick(&Step::ALL);
+                let step = self.rng.pick(&Step::ALL);
                 self.step(index, step);
             }
             // The first steps of the real shell, one after the other.
             (62..72, _) => Step::ALL[..4].iter().for_each(|step| self.step(index, *step)),
             (72..86, Some(connection)) => {
-                for _ in 0..self.dice.pick(&[1, 1, 3, 200]) {
+                for _ in 0..self.rng.pick(&[1, 1, 3, 200]) {
                     self.redis.step(connection, &marks, &mut self.checker);
                 }
             }
@@ -111,16 +113,16 @@ impl World {
     fn work(&mut self, index: usize) {
         let session = self.sessions[index].as_mut().unwrap();
         // The last client is a worker without a lock.
-        if index < 2 && self.dice.one_in(5) {
-            self.last_token += u64::from(self.dice.one_in(2));
-            session.client.present(self.last_token, &mut self.dice);
+        if index < 2 && self.rng.one_in(5) {
+            self.last_token += u64::from(self.rng.one_in(2));
+            session.client.present(self.last_token, &mut self.rng);
         }
-        session.client.work(&mut self.dice, &mut self.checker);
+        session.client.work(&mut self.rng, &mut self.checker);
     }
 
     fn fault(&mut self, index: usize) {
         let session = self.sessions[index].as_mut().unwrap();
-        let kind = self.dice.below(40);
+        let kind = self.rng.below(40);
         self.checker
             .history
             .push(format!("fault {kind} for client {index}"));
@@ -128,12 +130,12 @@ impl World {
             // A holder at another gate takes over.
             0..16 => {
                 self.last_token += 1;
-                self.fences.borrow_mut().marks[self.dice.pick(&[0, 0, 1, 2, 2, 3])].highest = self.last_token;
+                self.fences.borrow_mut().marks[self.rng.pick(&[0, 0, 1, 2, 2, 3])].highest = self.last_token;
             }
             16..25 => self.redis.is_paused = !self.redis.is_paused,
             25..32 => self.redis.refuses_multi = !self.redis.refuses_multi,
             32..35 if !Arc::ptr_eq(self.rules, &RULES[2]) => {
-                self.rules = &RULES[self.dice.below(3)];
+                self.rules = &RULES[self.rng.below(3)];
                 if Arc::ptr_eq(self.rules, &RULES[2]) {
                     self.checker.reload_begins();
                 }
@@ -141,11 +143,11 @@ impl World {
             35 => self.redis.connections[session.machine.context.connection].close(),
             // The gate's packets are lost, or its time for the server is over.
             36 => self.end(index),
-            37 => session.machine.input.presence = Presence::Gone,
-            38 if session.machine.input.presence == Presence::Sending => {
-                session.machine.input.presence = Presence::HalfClosed;
+            37 => session.machine.input.presence = ClientPresence::Gone,
+            38 if session.machine.input.presence == ClientPresence::Sending => {
+                session.machine.input.presence = ClientPresence::HalfClosed;
             }
-            39 => session.machine.stop = self.dice.pick(&[Stop::Begun, Stop::MomentIsOver]),
+            39 => session.machine.stop = self.rng.pick(&[ShutdownStage::Begun, ShutdownStage::GraceIsOver]),
             _ => {}
         }
     }
@@ -157,7 +159,7 @@ impl World {
             if self.redis.connections[id].is_abandoned {
                 self.redis.step(id, &marks, &mut self.checker);
                 self.redis.push(id, &marks, &mut self.checker);
-                if self.is_calm || self.dice.one_in(2) {
+                if self.is_calm || self.rng.one_in(2) {
                     self.redis.connections[id].close();
                     self.fences.borrow_mut().doubts.retain(|doubt| doubt.1 != id);
                 }
@@ -165,13 +167,13 @@ impl World {
         }
     }
 
-    fn surroundings(&mut self, connection: usize) -> Surroundings<'_> {
-        Surroundings {
+    fn step_env(&mut self, connection: usize) -> StepEnv<'_> {
+        StepEnv {
             server: &mut self.redis.connections[connection],
             table: &TABLE,
             latest_rules: self.rules,
             checker: &mut self.checker,
-            dice: &mut self.dice,
+            rng: &mut self.rng,
             now: self.now,
             is_calm: self.is_calm,
         }
@@ -181,9 +183,9 @@ impl World {
         let connection = self.redis.connections.len();
         self.redis.connections.push(redis::Connection::default());
         let fences = Rc::clone(&self.fences);
-        let mut session = Session::new(Gate { fences, connection }, &mut self.surroundings(connection));
+        let mut session = Session::new(Gate { fences, connection }, &mut self.step_env(connection));
         if index < 2 {
-            session.client.present(self.last_token, &mut self.dice);
+            session.client.present(self.last_token, &mut self.rng);
         }
         self.checker
             .history
@@ -197,23 +199,23 @@ impl World {
         };
         let connection = session.machine.context.connection;
         self.checker.marks = self.fences.borrow().marks;
-        let mut around = self.surroundings(connection);
-        let end = match session.step(step, &mut around) {
+        let mut env = self.step_env(connection);
+        let end = match session.step(step, &mut env) {
             Ok(()) => None,
-            Err(End::Replaced) => {
-                around.checker.note(Scene::NewRules);
-                session = session.renew(&around);
+            Err(RedisSessionEnd::Replaced) => {
+                env.checker.record(RareEvent::NewRules);
+                session = session.renew(&env);
                 None
             }
             Err(end) => Some(end),
         };
-        let has_fault = around.server.is_closed() || session.machine.input.presence == Presence::Gone;
+        let has_fault = env.server.is_closed() || session.machine.input.presence == ClientPresence::Gone;
         match end {
             None => {}
             Some(_) if has_fault => {}
             // A stop doesn't wait for a blocked command without a fence.
-            Some(End::Order) if session.machine.pending.is_blocked() => {}
-            Some(End::Order) => session.client.on_orderly_end(&mut self.checker),
+            Some(RedisSessionEnd::Graceful) if session.machine.pending.is_blocked() => {}
+            Some(RedisSessionEnd::Graceful) => session.client.on_orderly_end(&mut self.checker),
             Some(end) => self.checker.require(false, Rule::OneReplyInOrder, || {
                 format!("{end:?} without a fault")
             }),
@@ -277,7 +279,7 @@ impl World {
             .require(are_open, Rule::RaisesEnd, || format!("{marks:?}"));
         self.checker.reload_ends();
         for session in self.sessions.iter_mut().flatten() {
-            session.client.end_transaction(&mut self.dice);
+            session.client.end_transaction(&mut self.rng);
         }
 
         let is_done =
@@ -354,6 +356,6 @@ fn a_pop_with_a_tiny_timeout_has_time_for_the_connections_record() {
         world.step(2, step);
     }
     let waiting = world.sessions[2].as_ref().unwrap().waiting.as_ref().unwrap();
-    assert_eq!(waiting.need, Need::Record);
+    assert_eq!(waiting.need, CommandNeed::Record);
     assert_eq!(waiting.request().timeout, Duration::from_millis(100));
 }

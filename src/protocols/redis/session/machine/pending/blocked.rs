@@ -2,10 +2,10 @@
 
 use std::time::Instant;
 
-use super::{PendingReplies, PendingReply, Permit, ReplyKind};
-use crate::protocols::redis::session::machine::blocked::{Blocked, BlockedStage};
+use super::{MachineFlight, PendingReplies, PendingReply, ReplyKind};
+use crate::protocols::redis::session::machine::blocked::{BlockingCommand, UnblockStage};
 
-impl<F: Permit> PendingReplies<F> {
+impl<F: MachineFlight> PendingReplies<F> {
     /// The command that may block. Only answers of the gate and its probe can stand behind it.
     #[inline]
     pub fn blocking(&self) -> Option<&PendingReply<F>> {
@@ -13,8 +13,8 @@ impl<F: Permit> PendingReplies<F> {
         ends.find(|reply| reply.kind.is_blocking())
     }
 
-    pub fn first_blocked_mut(&mut self) -> Option<&mut Blocked> {
-        match &mut self.row.front_mut()?.kind {
+    pub fn first_blocked_mut(&mut self) -> Option<&mut BlockingCommand> {
+        match &mut self.queue.front_mut()?.kind {
             ReplyKind::Blocking(blocked) => Some(blocked),
             _ => None,
         }
@@ -37,8 +37,8 @@ impl<F: Permit> PendingReplies<F> {
             && let Some(blocked) = self.first_blocked_mut()
         {
             match &mut blocked.stage {
-                BlockedStage::Probing { since, .. } => *since = Some(now),
-                stage => *stage = BlockedStage::Unblocking { since: now },
+                UnblockStage::Probing { since, .. } => *since = Some(now),
+                stage => *stage = UnblockStage::Unblocking { since: now },
             }
         }
     }

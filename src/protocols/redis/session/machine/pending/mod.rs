@@ -16,19 +16,21 @@ use std::collections::{HashSet, VecDeque};
 use std::ops::Range;
 use std::time::Instant;
 
-pub(crate) use self::reply::{Exposure, NamedBy, Naming, PendingReply, QUEUED, ReplyKind, STILL_COMING};
-use self::runs::Followers;
-use self::window::Window;
-use super::permit::Permit;
+pub(crate) use self::reply::{
+    IdentityChange, IdentityCommand, PendingReply, QUEUED, ReloadExposure, ReplyKind, STILL_COMING,
+};
+use self::runs::RunFollowers;
+use self::window::PipelineWindow;
+use super::flight::MachineFlight;
 use crate::protocols::redis::command::SubscriptionKind;
-use crate::wire::resp::Frame;
+use crate::wire::resp::ReplySummary;
 
 /// The row of pending replies.
 #[derive(Debug)]
 pub(crate) struct PendingReplies<F> {
-    row: VecDeque<PendingReply<F>>,
-    followers: Followers,
-    window: Window,
+    queue: VecDeque<PendingReply<F>>,
+    followers: RunFollowers,
+    window: PipelineWindow,
     /// The number of entries at the front for which nothing has to be sent any more.
     sent: usize,
     /// The size of the gate's own answers. It is reset only when the row is empty, so it may be too high
@@ -42,63 +44,63 @@ const OWN_BYTES_MAX: usize = 256 * 1024;
 impl<F> Default for PendingReplies<F> {
     fn default() -> Self {
         PendingReplies {
-            row: VecDeque::new(),
-            followers: Followers::default(),
-            window: Window::default(),
+            queue: VecDeque::new(),
+            followers: RunFollowers::default(),
+            window: PipelineWindow::default(),
             sent: 0,
             own_bytes: 0,
         }
     }
 }
 
-impl<F: Permit> PendingReplies<F> {
+impl<F: MachineFlight> PendingReplies<F> {
     /// Adds the reply to a request that stands at this place in the outbox. Its flight is unfenced.
     #[inline(always)]
-    pub fn push(&mut self, kind: ReplyKind, place: Range<u64>) -> &mut PendingReply<F> {
-        self.row
-            .push_back_mut(PendingReply::new(kind, F::unfenced(), place))
+    pub fn push(&mut self, kind: ReplyKind, range: Range<u64>) -> &mut PendingReply<F> {
+        self.queue
+            .push_back_mut(PendingReply::new(kind, F::unfenced(), range))
     }
 
     /// Adds a plain reply if `admit` binds its flight. `admit` also gets the flight before it.
     #[inline(always)] // so that the entry, which is large, is built in its place and not copied
     pub fn push_if(
         &mut self,
-        place: Range<u64>,
+        range: Range<u64>,
         admit: impl FnOnce(&mut F, Option<&F>) -> bool,
     ) -> Option<&mut PendingReply<F>> {
-        let new = || PendingReply::new(ReplyKind::Plain, F::unfenced(), place);
-        self.row.extend(std::iter::once_with(new));
-        let mut flights = self.row.iter_mut().map(|reply| &mut reply.flight);
+        let new = || PendingReply::new(ReplyKind::Plain, F::unfenced(), range);
+        self.queue.extend(std::iter::once_with(new));
+        let mut flights = self.queue.iter_mut().map(|reply| &mut reply.flight);
         let flight = flights.next_back()?;
         if !admit(flight, flights.next_back().as_deref()) {
-            self.row.pop_back();
+            self.queue.pop_back();
             return None;
         }
-        self.row.back_mut()
+        self.queue.back_mut()
     }
 
     /// Adds an answer of the gate's own.
-    pub fn push_own(&mut self, answer: Vec<u8>, muted: bool) {
-        self.own_bytes += answer.len();
-        self.push(ReplyKind::Own(answer), 0..0).muted = muted;
+    pub fn push_own(&mut self, own_reply: Vec<u8>, muted: bool) {
+        self.own_bytes += own_reply.len();
+        self.push(ReplyKind::Own(own_reply), 0..0).muted = muted;
     }
 
     /// The same in the place of the entry that was just taken from the front.
-    pub fn push_own_first(&mut self, answer: Vec<u8>) {
-        let reply = PendingReply::new(ReplyKind::Own(answer), F::unfenced(), 0..0);
-        self.row.push_front(reply);
+    pub fn push_own_first(&mut self, own_reply: Vec<u8>) {
+        let reply = PendingReply::new(ReplyKind::Own(own_reply), F::unfenced(), 0..0);
+        self.queue.push_front(reply);
         self.sent += 1;
     }
 
     /// Notes where the last request ends: it has now come whole from the client.
     pub fn end_last_at(&mut self, ends: u64) {
-        if let Some(last) = self.row.back_mut() {
-            last.place.end = ends;
+        if let Some(last) = self.queue.back_mut() {
+            last.range.end = ends;
         }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.row.is_empty()
+        self.queue.is_empty()
     }
 
     #[inline]
@@ -107,42 +109,42 @@ impl<F: Permit> PendingReplies<F> {
     }
 
     pub fn first(&self) -> Option<&PendingReply<F>> {
-        self.row.front()
+        self.queue.front()
     }
 
     pub fn last(&self) -> Option<&PendingReply<F>> {
-        self.row.back()
+        self.queue.back()
     }
 
     /// Whether the next command has to wait for the last reply.
     pub fn ends_with_barrier(&self) -> bool {
-        self.row.back().is_some_and(|last| last.kind.is_barrier())
+        self.queue.back().is_some_and(|last| last.kind.is_barrier())
     }
 
     /// Whether all requests were sent, and none of them blocks or changes the connection.
     pub fn is_steady(&self) -> bool {
-        self.sent == self.row.len() && !self.ends_with_barrier() && !self.window.has_borrowed()
+        self.sent == self.queue.len() && !self.ends_with_barrier() && !self.window.has_borrowed()
     }
 
     /// Whether any reply of the server is to come.
     pub fn awaits_server(&self) -> bool {
-        self.row.iter().any(|reply| reply.kind.is_the_servers())
+        self.queue.iter().any(|reply| reply.kind.is_the_servers())
     }
 
     /// Where the oldest request begins that has no reply.
     pub fn unanswered_from(&self) -> Option<u64> {
-        let oldest = self.row.iter().find(|reply| reply.kind.is_the_servers());
-        oldest.map(|oldest| oldest.place.start)
+        let oldest = self.queue.iter().find(|reply| reply.kind.is_the_servers());
+        oldest.map(|oldest| oldest.range.start)
     }
 
     /// Whether no reply of the server is to come behind the first one.
     pub fn awaits_only_first(&self) -> bool {
-        !self.row.iter().skip(1).any(|reply| reply.kind.is_the_servers())
+        !self.queue.iter().skip(1).any(|reply| reply.kind.is_the_servers())
     }
 
     /// Whether the server may have got a fenced write to which it has not replied.
     pub fn has_committed_write(&self) -> bool {
-        let mut flights = self.row.iter().map(|reply| &reply.flight);
+        let mut flights = self.queue.iter().map(|reply| &reply.flight);
         flights.any(|flight| flight.is_fenced_write() && flight.is_committed())
     }
 
@@ -151,27 +153,27 @@ impl<F: Permit> PendingReplies<F> {
     /// The flights and the places of the requests that were not sent whole.
     #[inline]
     pub fn unsent(&mut self) -> impl Iterator<Item = (&mut F, Range<u64>)> {
-        let unsent = self.row.range_mut(self.sent..);
+        let unsent = self.queue.range_mut(self.sent..);
         let requests = unsent.filter(|reply| reply.kind.is_the_servers());
-        requests.map(|reply| (&mut reply.flight, reply.place.clone()))
+        requests.map(|reply| (&mut reply.flight, reply.range.clone()))
     }
 
     /// Notes that the server's socket has taken `sent` bytes in all. True if the server had nothing to do
     /// before, so that its time begins now.
-    pub fn note_sent(&mut self, sent: u64, now: Instant) -> bool {
-        let mut earlier = self.row.range(..self.sent);
+    pub fn record_sent(&mut self, sent: u64, now: Instant) -> bool {
+        let mut earlier = self.queue.range(..self.sent);
         let was_idle = !earlier.any(|reply| reply.kind.is_the_servers());
         let mut has_request = false;
-        while let Some(reply) = self.row.get_mut(self.sent) {
+        while let Some(reply) = self.queue.get_mut(self.sent) {
             if reply.kind.is_the_servers() {
-                if reply.place.end > sent {
+                if reply.range.end > sent {
                     break;
                 }
                 reply.sent = Some(now);
                 has_request = true;
             }
             if reply.followers > 0 {
-                self.note_run_sent(self.sent, sent);
+                self.record_run_sent(self.sent, sent);
             }
             self.sent += 1;
         }
@@ -180,48 +182,48 @@ impl<F: Permit> PendingReplies<F> {
 
     /// The first entry whose request was not sent whole.
     pub fn next_unsent(&self) -> Option<&PendingReply<F>> {
-        self.row.get(self.next_unsent_index()?)
+        self.queue.get(self.next_unsent_index()?)
     }
 
     fn next_unsent_index(&self) -> Option<usize> {
-        (self.sent..self.row.len()).find(|index| self.row[*index].kind.is_the_servers())
+        (self.sent..self.queue.len()).find(|index| self.queue[*index].kind.is_the_servers())
     }
 
     /// The first entry whose request was not sent whole and may not be sent any more.
     pub fn first_stale(&self) -> Option<&PendingReply<F>> {
-        let mut unsent = self.row.range(self.sent..);
+        let mut unsent = self.queue.range(self.sent..);
         unsent.find(|reply| !reply.flight.is_current())
     }
 
     /// Replaces the first request that was not sent whole by this answer for the client. No byte of the
     /// request may have been sent. Returns its place: the caller has to remove these bytes from the outbox.
-    pub fn refuse_next(&mut self, answer: Vec<u8>) -> Option<Range<u64>> {
+    pub fn refuse_next(&mut self, own_reply: Vec<u8>) -> Option<Range<u64>> {
         let index = self.next_unsent_index()?;
-        let reply = &mut self.row[index];
-        let place = reply.place.clone();
-        self.own_bytes += answer.len();
-        reply.kind = ReplyKind::Own(answer);
+        let reply = &mut self.queue[index];
+        let range = reply.range.clone();
+        self.own_bytes += own_reply.len();
+        reply.kind = ReplyKind::Own(own_reply);
         // Dropping the old flight ends it, because it has not committed.
         reply.flight = F::unfenced();
-        self.move_requests(index + 1, |later| later - (place.end - place.start));
-        Some(place)
+        self.move_requests(index + 1, |later| later - (range.end - range.start));
+        Some(range)
     }
 
     /// Adds the reply to a request of the gate that was put at this place, in front of all unsent ones.
-    pub fn put_first(&mut self, place: Range<u64>) {
-        let index = self.next_unsent_index().unwrap_or(self.row.len());
-        self.move_requests(index, |later| later + (place.end - place.start));
-        let reply = PendingReply::new(ReplyKind::Ignored, F::unfenced(), place);
-        self.row.insert(index, reply);
+    pub fn put_first(&mut self, range: Range<u64>) {
+        let index = self.next_unsent_index().unwrap_or(self.queue.len());
+        self.move_requests(index, |later| later + (range.end - range.start));
+        let reply = PendingReply::new(ReplyKind::Ignored, F::unfenced(), range);
+        self.queue.insert(index, reply);
     }
 
     fn move_requests(&mut self, from: usize, moved: impl Fn(u64) -> u64) {
-        for later in self.row.range_mut(from..) {
+        for later in self.queue.range_mut(from..) {
             if later.kind.is_the_servers() {
-                later.place.start = moved(later.place.start);
+                later.range.start = moved(later.range.start);
                 // A request that is still coming from the client has no end yet.
-                if later.place.end != STILL_COMING {
-                    later.place.end = moved(later.place.end);
+                if later.range.end != STILL_COMING {
+                    later.range.end = moved(later.range.end);
                 }
             }
         }
@@ -229,13 +231,13 @@ impl<F: Permit> PendingReplies<F> {
 
     /// The entries behind the last `MULTI`, from back to front.
     pub fn behind_multi(&mut self) -> impl Iterator<Item = &mut PendingReply<F>> {
-        let backwards = self.row.iter_mut().rev();
+        let backwards = self.queue.iter_mut().rev();
         backwards.take_while(|reply| !matches!(reply.kind, ReplyKind::AssumedMulti))
     }
 
     /// The server has refused the `MULTI` before the first entries, so each of its commands stands alone.
     pub fn dissolve_transaction(&mut self) {
-        for reply in &mut self.row {
+        for reply in &mut self.queue {
             match reply.kind {
                 ReplyKind::Multi | ReplyKind::AssumedMulti => break,
                 ReplyKind::Exec => reply.kind = ReplyKind::Plain,
@@ -247,10 +249,10 @@ impl<F: Permit> PendingReplies<F> {
     /// Gives the first request that was not sent whole another flight.
     pub fn renew_next(&mut self, mut flight: F) {
         if let Some(index) = self.next_unsent_index() {
-            if self.row[index].kind.is_blocking() {
+            if self.queue[index].kind.is_blocking() {
                 flight.count_as_idle();
             }
-            self.row[index].flight = flight;
+            self.queue[index].flight = flight;
         }
     }
 
@@ -258,21 +260,25 @@ impl<F: Permit> PendingReplies<F> {
     pub fn drop_unsent(&mut self) {
         if let Some(index) = self.next_unsent_index() {
             self.forget_unsent_followers();
-            self.row.truncate(index);
+            self.queue.truncate(index);
         }
     }
 
     /// Drops the last entry, if its request is still coming from the client.
     pub fn drop_half_come(&mut self) {
-        if self.row.back().is_some_and(|last| last.place.end == STILL_COMING) {
-            self.row.pop_back();
-            self.sent = self.sent.min(self.row.len());
+        if self
+            .queue
+            .back()
+            .is_some_and(|last| last.range.end == STILL_COMING)
+        {
+            self.queue.pop_back();
+            self.sent = self.sent.min(self.queue.len());
         }
     }
 
     pub fn clear(&mut self) {
-        self.row.clear();
-        self.followers = Followers::default();
+        self.queue.clear();
+        self.followers = RunFollowers::default();
         self.sent = 0;
     }
 
@@ -280,8 +286,8 @@ impl<F: Permit> PendingReplies<F> {
 
     /// Takes the first entry, whose reply has come whole. `None` if another reply to the same command is to
     /// come.
-    pub fn complete_first(&mut self, frame: &Frame) -> Option<PendingReply<F>> {
-        if let ReplyKind::ShardSubscriptions { confirmed, failed } = &mut self.row.front_mut()?.kind
+    pub fn complete_first(&mut self, frame: &ReplySummary) -> Option<PendingReply<F>> {
+        if let ReplyKind::ShardSubscriptions { confirmed, failed } = &mut self.queue.front_mut()?.kind
             && !*confirmed
             && !*failed
             && frame.is_error()
@@ -290,14 +296,14 @@ impl<F: Permit> PendingReplies<F> {
             *failed = true;
             return None;
         }
-        self.window.note_replies(1);
+        self.window.record_replies(1);
         self.pop_follower().or_else(|| self.pop())
     }
 
     /// Notes that the server has confirmed a subscription. Returns the command if that was its last
     /// confirmation.
     pub fn confirm(&mut self, confirmed_kind: SubscriptionKind) -> Option<PendingReply<F>> {
-        match &mut self.row.front_mut()?.kind {
+        match &mut self.queue.front_mut()?.kind {
             ReplyKind::ShardSubscriptions { confirmed, .. } => *confirmed = true,
             ReplyKind::Subscriptions { kind, left } if *kind == confirmed_kind => {
                 *left -= 1;
@@ -317,19 +323,19 @@ impl<F: Permit> PendingReplies<F> {
 
     /// Takes the first entry if it is an answer of the gate's own. Also says whether the client wants it.
     pub fn next_own(&mut self) -> Option<(Vec<u8>, bool)> {
-        let first = self.row.front_mut()?;
-        let ReplyKind::Own(answer) = &mut first.kind else {
+        let first = self.queue.front_mut()?;
+        let ReplyKind::Own(own_reply) = &mut first.kind else {
             return None;
         };
-        Some((std::mem::take(answer), !self.pop()?.muted))
+        Some((std::mem::take(own_reply), !self.pop()?.muted))
     }
 
     /// Takes the first entry.
     pub fn pop(&mut self) -> Option<PendingReply<F>> {
-        let first = self.row.pop_front();
+        let first = self.queue.pop_front();
         self.followers.count -= first.as_ref().map_or(0, |first| first.followers as usize);
         self.sent = self.sent.saturating_sub(1);
-        if self.row.is_empty() {
+        if self.queue.is_empty() {
             self.own_bytes = 0;
         }
         first
@@ -342,10 +348,10 @@ impl<F: Permit> PendingReplies<F> {
         let next = self.next_unsent().filter(|_| !is_paused).filter(is_write);
         let blocked = || self.first().filter(|_| self.is_blocked()).filter(is_write);
         let mut seen = HashSet::with_hasher(foldhash::fast::FixedState::default());
-        let unread = self.row.range(..if takes_replies { 0 } else { self.sent });
+        let unread = self.queue.range(..if takes_replies { 0 } else { self.sent });
         let unread = unread.filter(is_write).filter(move |reply| {
             let mut resources = reply.resources.iter();
-            resources.any(|resource| seen.insert(resource.ask().name))
+            resources.any(|resource| seen.insert(resource.as_claim().name))
         });
         let watched = next.or_else(blocked).into_iter().chain(unread);
         watched.map(|reply| &reply.flight)
@@ -353,6 +359,6 @@ impl<F: Permit> PendingReplies<F> {
 
     /// Gives all replies up.
     pub fn into_entries(self) -> impl Iterator<Item = PendingReply<F>> {
-        self.row.into_iter()
+        self.queue.into_iter()
     }
 }

@@ -4,17 +4,17 @@ use std::ops::{BitOrAssign, Range};
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::decide::rules::redis::{Change, Identity};
-use crate::decide::rules::verdict::Claims;
-use crate::marks::keeper::Cut;
-use crate::protocols::redis::User;
+use crate::decide::rules::redis::{ConnectionTokens, TokenChange};
+use crate::decide::rules::verdict::RequestClaims;
+use crate::marks::keeper::FlightCut;
+use crate::protocols::redis::RedisUser;
 use crate::protocols::redis::command::SubscriptionKind;
-use crate::protocols::redis::credentials::LoggedIn;
-use crate::protocols::redis::session::machine::blocked::Blocked;
-use crate::protocols::redis::session::machine::permit::Permit;
-use crate::protocols::redis::session::machine::resource::{Resource, Resources};
-use crate::wire::resp::Frame;
-use crate::wire::resp::addresses::{Awaited, Listing};
+use crate::protocols::redis::credentials::CheckedRedisLogin;
+use crate::protocols::redis::session::machine::blocked::BlockingCommand;
+use crate::protocols::redis::session::machine::flight::MachineFlight;
+use crate::protocols::redis::session::machine::resource::{CommandResource, CommandResources};
+use crate::wire::resp::ReplySummary;
+use crate::wire::resp::addresses::{AddressListing, AwaitedReply};
 
 /// One reply that the client still has to get, or that the gate waits for.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub(crate) struct PendingReply<F> {
     pub kind: ReplyKind,
     pub flight: F,
     /// Where the request stands in the outbox. Its end may be [`STILL_COMING`].
-    pub place: Range<u64>,
+    pub range: Range<u64>,
     /// When the server's socket had taken the last byte of the request.
     pub sent: Option<Instant>,
     /// The command stands in a transaction: the reply must say that it is queued.
@@ -33,10 +33,10 @@ pub(crate) struct PendingReply<F> {
     pub muted: bool,
     /// The command writes without a fence, and `fencegate traffic` wants its time.
     pub is_timed: bool,
-    pub exposure: Exposure,
+    pub exposure: ReloadExposure,
     /// The resources for which the command was compared, in the order of its flight's fences. A write that is held
     /// behind a `MULTI` has them before it has a flight.
-    pub resources: Resources,
+    pub resources: CommandResources,
 }
 
 /// The end of a request of which only a part has come from the client.
@@ -47,7 +47,7 @@ pub(crate) const QUEUED: &[u8] = b"+QUEUED\r\n";
 
 /// Which changes of the rules could stop a write that the present ones let pass.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Exposure {
+pub(crate) struct ReloadExposure {
     /// The gate compares no token for one of its keys.
     pub lacks_token: bool,
     /// Its token names a lock.
@@ -60,7 +60,7 @@ pub(crate) enum ReplyKind {
     /// From the server, for the client. It settles its flight and changes nothing else.
     Plain,
     /// The same, to a command that lists servers.
-    Listing(Listing),
+    Listing(AddressListing),
     /// From the gate.
     Own(Vec<u8>),
     /// From the server, to a command of the gate. The client never sees it.
@@ -74,7 +74,7 @@ pub(crate) enum ReplyKind {
     /// The same, to the gate's `AUTH` after a `RESET`.
     Login,
     /// The same, to a question whose whole answer the gate keeps.
-    Question,
+    OwnQuery,
     Multi,
     /// To a `MULTI` that the server is expected to accept: see `transaction.rs`.
     AssumedMulti,
@@ -87,7 +87,7 @@ pub(crate) enum ReplyKind {
     /// After it the server sends its writes, and no replies.
     Sync,
     /// To a command that gives the connection a name or a user.
-    Naming(Box<Naming>),
+    Naming(Box<IdentityChange>),
     /// `left` confirmations of this kind, or an error.
     Subscriptions {
         kind: SubscriptionKind,
@@ -100,11 +100,11 @@ pub(crate) enum ReplyKind {
         failed: bool,
     },
     /// To a command that may wait for other clients.
-    Blocking(Box<Blocked>),
+    Blocking(Box<BlockingCommand>),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum NamedBy {
+pub(crate) enum IdentityCommand {
     SetName,
     Auth,
     /// It also sets the protocol's version.
@@ -113,13 +113,13 @@ pub(crate) enum NamedBy {
 
 /// What a name or a user changes, once the server has accepted it.
 #[derive(Debug)]
-pub(crate) struct Naming {
-    pub changes: Vec<Change>,
-    pub by: NamedBy,
+pub(crate) struct IdentityChange {
+    pub changes: Vec<TokenChange>,
+    pub by: IdentityCommand,
     /// The login, if the gate keeps it for proof.
-    pub login: Option<Arc<User>>,
+    pub login: Option<Arc<RedisUser>>,
     /// The login, if the listener has `clients`.
-    pub checked: Option<LoggedIn>,
+    pub checked: Option<CheckedRedisLogin>,
 }
 
 impl ReplyKind {
@@ -132,7 +132,7 @@ impl ReplyKind {
         matches!(self, Self::Blocking(_))
     }
 
-    pub fn blocked(&self) -> Option<&Blocked> {
+    pub fn blocked(&self) -> Option<&BlockingCommand> {
         match self {
             Self::Blocking(blocked) => Some(blocked),
             _ => None,
@@ -145,12 +145,12 @@ impl ReplyKind {
     }
 
     /// Where the reply may have the addresses of servers.
-    pub(crate) fn awaited(&self) -> Awaited {
+    pub(crate) fn awaited(&self) -> AwaitedReply {
         match self {
-            Self::Listing(listing) => Awaited::Listing(*listing),
-            Self::Multi | Self::AssumedMulti => Awaited::Multi,
-            Self::Exec => Awaited::Exec,
-            _ => Awaited::Other,
+            Self::Listing(listing) => AwaitedReply::Listing(*listing),
+            Self::Multi | Self::AssumedMulti => AwaitedReply::Multi,
+            Self::Exec => AwaitedReply::Exec,
+            _ => AwaitedReply::Other,
         }
     }
 
@@ -169,9 +169,9 @@ impl ReplyKind {
     }
 }
 
-impl Exposure {
-    pub fn of(claims: &Claims, write: bool, identity: &Identity) -> Exposure {
-        Exposure {
+impl ReloadExposure {
+    pub fn of(claims: &RequestClaims, write: bool, identity: &ConnectionTokens) -> ReloadExposure {
+        ReloadExposure {
             lacks_token: write && claims.writes_without_token(),
             names_lock: write && identity.names_a_lock(),
         }
@@ -182,8 +182,8 @@ impl Exposure {
     }
 }
 
-impl BitOrAssign for Exposure {
-    fn bitor_assign(&mut self, other: Exposure) {
+impl BitOrAssign for ReloadExposure {
+    fn bitor_assign(&mut self, other: ReloadExposure) {
         self.lacks_token |= other.lacks_token;
         self.names_lock |= other.names_lock;
     }
@@ -191,18 +191,18 @@ impl BitOrAssign for Exposure {
 
 impl<F> PendingReply<F> {
     #[inline(always)]
-    pub(super) fn new(kind: ReplyKind, flight: F, place: Range<u64>) -> Self {
+    pub(super) fn new(kind: ReplyKind, flight: F, range: Range<u64>) -> Self {
         PendingReply {
             kind,
             flight,
-            place,
+            range,
             sent: None,
             in_transaction: false,
             followers: 0,
             muted: false,
             is_timed: false,
-            exposure: Exposure::default(),
-            resources: Resources::new(),
+            exposure: ReloadExposure::default(),
+            resources: CommandResources::new(),
         }
     }
 
@@ -214,7 +214,7 @@ impl<F> PendingReply<F> {
             | ReplyKind::AuthProbe
             | ReplyKind::UnblockProbe
             | ReplyKind::Login
-            | ReplyKind::Question => true,
+            | ReplyKind::OwnQuery => true,
             ReplyKind::ShardSubscriptions { confirmed, failed } => confirmed || failed || !is_error,
             // The gate tells the client why its command was ended.
             ReplyKind::Blocking(ref blocked) => blocked.unblocking_since().is_some() && is_error,
@@ -224,7 +224,7 @@ impl<F> PendingReply<F> {
     }
 }
 
-impl<F: Permit> PendingReply<F> {
+impl<F: MachineFlight> PendingReply<F> {
     #[inline]
     pub fn is_fenced_write(&self) -> bool {
         self.flight.is_fenced_write()
@@ -232,18 +232,21 @@ impl<F: Permit> PendingReply<F> {
 
     /// Whether a fenced write may still take effect after this reply, which the server gave in a module's place.
     #[inline]
-    pub fn may_still_run(&self, frame: &Frame) -> bool {
+    pub fn may_still_run(&self, frame: &ReplySummary) -> bool {
         let is_of_module = self.kind.blocked().is_none_or(|blocked| blocked.is_of_module);
         frame.is_broken_off() && self.is_fenced_write() && is_of_module
     }
 
     /// Whether the same command may be admitted again after this cut.
-    pub fn may_pass_after(&self, cut: Cut) -> bool {
+    pub fn may_pass_after(&self, cut: FlightCut) -> bool {
         match cut {
-            Cut::Fenced { index } => self.resources.get(index).is_some_and(Resource::needs_no_token),
+            FlightCut::Fenced { index } => self
+                .resources
+                .get(index)
+                .is_some_and(CommandResource::needs_no_token),
             // A token would raise the mark that an operator has just lowered.
-            Cut::Reset => !self.resources.iter().any(Resource::has_token),
-            Cut::Stale { .. } | Cut::NotOwner => false,
+            FlightCut::Reset => !self.resources.iter().any(CommandResource::has_token),
+            FlightCut::Stale { .. } | FlightCut::NotOwner => false,
         }
     }
 

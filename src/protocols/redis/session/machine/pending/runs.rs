@@ -6,21 +6,21 @@
 
 use std::collections::VecDeque;
 
-use super::{PendingReplies, PendingReply, Permit, ReplyKind};
+use super::{MachineFlight, PendingReplies, PendingReply, ReplyKind};
 
 /// What the row knows about the commands behind the first ones of its runs.
 #[derive(Debug, Default)]
-pub(super) struct Followers {
+pub(super) struct RunFollowers {
     pub(super) count: usize,
     /// The lengths of those that were not sent, in their order.
     pub(super) unsent: VecDeque<u32>,
 }
 
-impl<F: Permit> PendingReplies<F> {
+impl<F: MachineFlight> PendingReplies<F> {
     /// The number of commands that wait for a reply.
     #[inline]
     pub(super) fn commands(&self) -> usize {
-        self.row.len() + self.followers.count
+        self.queue.len() + self.followers.count
     }
 
     /// In a short pipeline, each write keeps its own flight, so that the metrics count it.
@@ -33,7 +33,7 @@ impl<F: Permit> PendingReplies<F> {
     /// command in the outbox.
     #[inline(always)]
     pub fn extend_last(&mut self, len: u32) {
-        if let Some(last) = self.row.back_mut() {
+        if let Some(last) = self.queue.back_mut() {
             last.followers += 1;
             self.followers.count += 1;
             self.followers.unsent.push_back(len);
@@ -42,14 +42,14 @@ impl<F: Permit> PendingReplies<F> {
 
     /// The first command of the run at `index` was sent, and the socket has taken `sent` bytes in all.
     #[inline(never)]
-    pub(super) fn note_run_sent(&mut self, index: usize, sent: u64) {
-        let run = &mut self.row[index];
+    pub(super) fn record_run_sent(&mut self, index: usize, sent: u64) {
+        let run = &mut self.queue[index];
         let mut left = run.followers;
         while left > 0
             && let Some(len) =
-                (self.followers.unsent).pop_front_if(|len| run.place.end + u64::from(*len) <= sent)
+                (self.followers.unsent).pop_front_if(|len| run.range.end + u64::from(*len) <= sent)
         {
-            run.place.end += u64::from(len);
+            run.range.end += u64::from(len);
             left -= 1;
         }
         self.split_off(index, left);
@@ -58,7 +58,7 @@ impl<F: Permit> PendingReplies<F> {
     /// Lets the next request stand alone, so that it can be refused or admitted again.
     pub fn isolate_next(&mut self) {
         if let Some(index) = self.next_unsent_index() {
-            self.split_off(index, self.row[index].followers);
+            self.split_off(index, self.queue[index].followers);
         }
     }
 
@@ -69,20 +69,20 @@ impl<F: Permit> PendingReplies<F> {
         }
         let len = self.followers.unsent.pop_front();
         let len = len.expect("each follower has a length until it is sent");
-        let run = &mut self.row[index];
+        let run = &mut self.queue[index];
         let mut rest = run.twin();
-        rest.place.start = run.place.end;
-        rest.place.end = run.place.end + u64::from(len);
+        rest.range.start = run.range.end;
+        rest.range.end = run.range.end + u64::from(len);
         rest.followers = count - 1;
         rest.sent = None;
         run.followers -= count;
         self.followers.count -= 1;
-        self.row.insert(index + 1, rest);
+        self.queue.insert(index + 1, rest);
     }
 
     /// Takes one command from a run at the front. The run keeps its flight until its last reply.
     pub(super) fn pop_follower(&mut self) -> Option<PendingReply<F>> {
-        let run = self.row.front_mut().filter(|first| first.followers > 0)?;
+        let run = self.queue.front_mut().filter(|first| first.followers > 0)?;
         run.followers -= 1;
         self.followers.count -= 1;
         Some(run.twin())
@@ -95,14 +95,14 @@ impl<F: Permit> PendingReplies<F> {
     }
 }
 
-impl<F: Permit> PendingReply<F> {
+impl<F: MachineFlight> PendingReply<F> {
     /// An entry for another command of this run. Its flight has not committed.
     fn twin(&self) -> PendingReply<F> {
         PendingReply {
             sent: self.sent,
             is_timed: self.is_timed,
             resources: self.resources.clone(),
-            ..PendingReply::new(ReplyKind::Plain, self.flight.twin(), self.place.clone())
+            ..PendingReply::new(ReplyKind::Plain, self.flight.twin(), self.range.clone())
         }
     }
 }

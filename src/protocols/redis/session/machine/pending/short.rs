@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
-use super::{PendingReplies, Permit, ReplyKind};
+use super::{MachineFlight, PendingReplies, ReplyKind};
 use crate::wire::resp::addresses::is_redirect;
-use crate::wire::resp::{Frame, short_reply};
+use crate::wire::resp::{ReplySummary, short_reply};
 
-impl<F: Permit> PendingReplies<F> {
+impl<F: MachineFlight> PendingReplies<F> {
     /// Settles the replies at the front of `bytes` that are short, plain and whole. The server has got `sent`
     /// bytes. `time` gets the time at which fenced writes were sent, and their number. With 0, it is that of a write without a
     /// fence. Returns the length of the settled replies, and whether one of them was no error.
@@ -22,9 +22,9 @@ impl<F: Permit> PendingReplies<F> {
         let mut writes: Option<(Instant, u64)> = None;
         let mut oldest_unfenced = None;
         let mut followers = 0;
-        for reply in &mut self.row {
+        for reply in &mut self.queue {
             let plain = matches!(reply.kind, ReplyKind::Plain) && !reply.muted && !reply.in_transaction;
-            if !plain || reply.place.end > sent {
+            if !plain || reply.range.end > sent {
                 break;
             }
             let mut taken = 0;
@@ -56,15 +56,15 @@ impl<F: Permit> PendingReplies<F> {
             followers += reply.followers as usize;
         }
         self.followers.count -= followers;
-        self.window.note_replies(count + followers);
+        self.window.record_replies(count + followers);
         writes.into_iter().for_each(|(at, n)| time(at, n));
         oldest_unfenced.into_iter().for_each(|at| time(at, 0));
         self.sent = self.sent.saturating_sub(count);
-        self.row.drain(..count);
-        if self.row.is_empty() {
+        self.queue.drain(..count);
+        if self.queue.is_empty() {
             // The next entries then begin at the front again, where the memory is still in the processor's
             // cache.
-            self.row.clear();
+            self.queue.clear();
             self.own_bytes = 0;
         }
         (settled, fine)
@@ -82,7 +82,7 @@ fn plain_reply(bytes: &[u8]) -> Option<(usize, bool)> {
     match text {
         b"+QUEUED\r\n" => None,
         [b'-', error @ ..] => {
-            (!is_redirect(error) && !Frame::breaks_off(error)).then_some((text.len(), false))
+            (!is_redirect(error) && !ReplySummary::breaks_off(error)).then_some((text.len(), false))
         }
         _ => Some((text.len(), true)),
     }

@@ -3,28 +3,28 @@
 //! Each full window costs a round trip. But Redis keeps the replies that a client doesn't read, and a new holder waits
 //! until they have passed the gate. So the window for commands whose replies may be large grows only as replies pass.
 
-use super::{PendingReplies, PendingReply, Permit};
+use super::{MachineFlight, PendingReplies, PendingReply};
 
 #[derive(Debug)]
-pub(super) struct Window {
+pub(super) struct PipelineWindow {
     /// The limit on commands, unless the last one is a fenced write, or is only queued in a transaction.
     commands: usize,
     /// The limit on entries of the row. The shell borrows the memory for those above [`WINDOW_MIN`].
     entries: usize,
 }
 
-impl Default for Window {
-    fn default() -> Window {
-        Window {
+impl Default for PipelineWindow {
+    fn default() -> PipelineWindow {
+        PipelineWindow {
             commands: WINDOW_MIN,
             entries: WINDOW_MIN,
         }
     }
 }
 
-impl Window {
+impl PipelineWindow {
     #[inline]
-    pub(super) fn note_replies(&mut self, count: usize) {
+    pub(super) fn record_replies(&mut self, count: usize) {
         self.commands = (self.commands + count * GROWTH).min(WINDOW_MAX);
     }
 
@@ -34,10 +34,10 @@ impl Window {
     }
 }
 
-impl<F: Permit> PendingReplies<F> {
+impl<F: MachineFlight> PendingReplies<F> {
     #[inline]
     pub(super) fn is_window_full(&self) -> bool {
-        self.commands() >= WINDOW_MIN && (self.has_all_commands() || self.row.len() >= self.window.entries)
+        self.commands() >= WINDOW_MIN && (self.has_all_commands() || self.queue.len() >= self.window.entries)
     }
 
     fn has_all_commands(&self) -> bool {
@@ -56,7 +56,7 @@ impl<F: Permit> PendingReplies<F> {
     #[inline]
     pub fn widen(&mut self, borrow: impl FnOnce(usize) -> bool) {
         let entries = self.window.entries;
-        if self.row.len() >= entries
+        if self.queue.len() >= entries
             && !self.has_all_commands()
             && borrow(entries * size_of::<PendingReply<F>>())
         {
@@ -66,7 +66,7 @@ impl<F: Permit> PendingReplies<F> {
 
     /// Frees the borrowed memory. The row must be empty.
     pub fn narrow(&mut self) {
-        self.row.shrink_to_fit();
+        self.queue.shrink_to_fit();
         self.window.entries = WINDOW_MIN;
     }
 }

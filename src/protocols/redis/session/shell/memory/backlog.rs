@@ -9,28 +9,28 @@ use std::sync::Arc;
 use std::task::Context;
 use std::time::{Duration, Instant};
 
-use super::budget::{Borrower, Loan};
-use crate::base::Buf;
+use super::budget::{MemoryBorrower, MemoryLoan};
+use crate::base::ByteBuf;
 use crate::base::buf::BUF_MIN;
-use crate::net::Stream;
+use crate::net::NetStream;
 use crate::protocols::redis::session::machine::STREAM_AT;
 
 /// It exists while the client takes no replies, or while bytes wait in it.
-pub(crate) struct Backlog {
-    chunks: VecDeque<Chunk>,
+pub(crate) struct CommandBacklog {
+    chunks: VecDeque<BacklogChunk>,
     /// Set with the first chunk.
-    pub(super) borrower: Option<Arc<Borrower>>,
-    next: Next,
+    pub(super) borrower: Option<Arc<MemoryBorrower>>,
+    next: BacklogWait,
     /// How many bytes of replies the client's host has acknowledged, and since when it has taken no more.
     acknowledged: u64,
     silent_since: Instant,
     /// Set when the session has begun to refuse all commands.
-    pub(super) eviction: Option<Eviction>,
+    pub(super) eviction: Option<EvictionState>,
 }
 
 /// What the backlog does with the client's further bytes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Intake {
+pub(super) enum BacklogIntake {
     Nothing,
     /// All loans together must stay within `limit`.
     Keep {
@@ -42,32 +42,32 @@ pub(super) enum Intake {
 
 /// How far the refusal of an evicted client has come.
 #[derive(Clone, Copy)]
-pub(super) struct Eviction {
+pub(super) struct EvictionState {
     /// So many commands still lack their error.
     pub unanswered: u64,
     pub began: Instant,
     pub last_input: Instant,
 }
 
-struct Chunk {
-    bytes: Buf,
+struct BacklogChunk {
+    bytes: ByteBuf,
     /// The first chunk belongs to the connection's own share.
-    _loan: Option<Loan>,
+    _loan: Option<MemoryLoan>,
 }
 
 /// What the backlog waits for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Next {
+enum BacklogWait {
     Nothing,
     Input,
     /// The client may still be reading, or the budget may have room by then.
-    Look(Instant),
+    Recheck(Instant),
     /// The session refuses the commands, and looks then whether the client's time is over.
     Refusal(Instant),
 }
 
-impl Eviction {
-    const PATIENCE: Duration = Duration::from_secs(5);
+impl EvictionState {
+    const TIMEOUT: Duration = Duration::from_secs(5);
     /// A proxy such as `hold` takes the errors while it still has the end of the pipeline.
     const PAUSE_MIN: Duration = Duration::from_millis(500);
 
@@ -76,18 +76,18 @@ impl Eviction {
     pub fn is_over(&self, is_drained: bool) -> bool {
         let pause = self.last_input.elapsed();
         match is_drained {
-            true => pause >= Eviction::PAUSE_MIN || self.began.elapsed() >= Eviction::PATIENCE,
-            false => pause >= Eviction::PATIENCE,
+            true => pause >= EvictionState::PAUSE_MIN || self.began.elapsed() >= EvictionState::TIMEOUT,
+            false => pause >= EvictionState::TIMEOUT,
         }
     }
 }
 
-impl Backlog {
-    pub(super) fn new() -> Box<Backlog> {
-        Box::new(Backlog {
+impl CommandBacklog {
+    pub(super) fn new() -> Box<CommandBacklog> {
+        Box::new(CommandBacklog {
             chunks: VecDeque::new(),
             borrower: None,
-            next: Next::Nothing,
+            next: BacklogWait::Nothing,
             acknowledged: 0,
             silent_since: Instant::now(),
             eviction: None,
@@ -95,45 +95,50 @@ impl Backlog {
     }
 
     /// `is_stalled`: the client takes no replies. After an error, it counts as gone.
-    pub(super) fn tend(&mut self, stream: &mut Stream, intake: Intake, is_stalled: bool) -> io::Result<()> {
+    pub(super) fn service(
+        &mut self,
+        stream: &mut NetStream,
+        intake: BacklogIntake,
+        is_stalled: bool,
+    ) -> io::Result<()> {
         let next = match intake {
             _ if self.is_evicted() => self.await_reader(stream, is_stalled),
-            Intake::Nothing => Ok(Next::Nothing),
-            Intake::Keep { limit } => self.fill(stream, Some(limit)),
-            Intake::Discard => self.fill(stream, None),
+            BacklogIntake::Nothing => Ok(BacklogWait::Nothing),
+            BacklogIntake::Keep { limit } => self.fill(stream, Some(limit)),
+            BacklogIntake::Discard => self.fill(stream, None),
         };
-        self.next = *next.as_ref().unwrap_or(&Next::Nothing);
+        self.next = *next.as_ref().unwrap_or(&BacklogWait::Nothing);
         next.map(drop)
     }
 
     /// When it has to be tended, even if no socket is ready.
     pub fn deadline(&self) -> Option<Instant> {
         match self.next {
-            Next::Look(at) | Next::Refusal(at) => Some(at),
-            Next::Nothing | Next::Input => None,
+            BacklogWait::Recheck(at) | BacklogWait::Refusal(at) => Some(at),
+            BacklogWait::Nothing | BacklogWait::Input => None,
         }
     }
 
     /// Moves the oldest bytes to `input`, and returns their number. The backlog must not be empty.
-    pub fn drain_into(&mut self, input: &mut Buf) -> usize {
+    pub fn drain_into(&mut self, input: &mut ByteBuf) -> usize {
         let bytes = &mut self.chunks[0].bytes;
         let len = bytes.len().min(STREAM_AT);
         input.end().extend_from_slice(&bytes.filled()[..len]);
         bytes.consume(len);
         if bytes.is_empty() {
             self.chunks.pop_front();
-            self.note_size();
+            self.record_size();
         }
         len
     }
 
     /// Whether there is something to do. If not, this task is woken once that changes. `takes_commands`: the session
     /// wants more input.
-    pub fn is_ready(&self, stream: &Stream, takes_commands: bool, cx: &mut Context<'_>) -> bool {
+    pub fn is_ready(&self, stream: &NetStream, takes_commands: bool, cx: &mut Context<'_>) -> bool {
         takes_commands && !self.chunks.is_empty()
-            || !matches!(self.next, Next::Refusal(_))
+            || !matches!(self.next, BacklogWait::Refusal(_))
                 && self.borrower.as_ref().is_some_and(|own| own.poll_evicted(cx))
-            || self.next == Next::Input && stream.poll_read_ready(cx).is_ready()
+            || self.next == BacklogWait::Input && stream.poll_read_ready(cx).is_ready()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -151,42 +156,42 @@ impl Backlog {
 
     /// A client that reads, however slowly, is slowed down by its socket and needs no backlog. Without a `limit`, the bytes
     /// are thrown away.
-    fn fill(&mut self, stream: &mut Stream, limit: Option<usize>) -> io::Result<Next> {
-        let now = self.note_progress(stream);
+    fn fill(&mut self, stream: &mut NetStream, limit: Option<usize>) -> io::Result<BacklogWait> {
+        let now = self.record_progress(stream);
         if now < self.silent_since + SILENCE_MIN {
-            return Ok(Next::Look(self.silent_since + SILENCE_MIN));
+            return Ok(BacklogWait::Recheck(self.silent_since + SILENCE_MIN));
         }
         for _ in 0..READS_MAX {
             let read = match limit {
-                None => stream.try_read(&mut Buf::default(), usize::MAX),
+                None => stream.try_read(&mut ByteBuf::default(), usize::MAX),
                 Some(limit) if self.make_room(limit) => self.read(stream),
                 Some(_) => return Ok(self.claim_room(now)),
             };
             match read {
                 // The session reads this end again, behind the backlog.
-                Ok(0) => return Ok(Next::Nothing),
+                Ok(0) => return Ok(BacklogWait::Nothing),
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) => return Err(error),
             }
         }
-        Ok(Next::Input)
+        Ok(BacklogWait::Input)
     }
 
     /// An evicted client gets some time to end its pipeline, and to read its errors.
-    fn await_reader(&mut self, stream: &Stream, is_stalled: bool) -> io::Result<Next> {
-        let now = self.note_progress(stream);
-        if !is_stalled || !matches!(self.next, Next::Refusal(_)) {
+    fn await_reader(&mut self, stream: &NetStream, is_stalled: bool) -> io::Result<BacklogWait> {
+        let now = self.record_progress(stream);
+        if !is_stalled || !matches!(self.next, BacklogWait::Refusal(_)) {
             self.silent_since = now;
         }
-        match now < self.silent_since + Eviction::PATIENCE {
-            true => Ok(Next::Refusal(now + SILENCE_MIN)),
+        match now < self.silent_since + EvictionState::TIMEOUT {
+            true => Ok(BacklogWait::Refusal(now + SILENCE_MIN)),
             false => Err(io::ErrorKind::TimedOut.into()),
         }
     }
 
     /// Returns the present time.
-    fn note_progress(&mut self, stream: &Stream) -> Instant {
+    fn record_progress(&mut self, stream: &NetStream) -> Instant {
         let now = Instant::now();
         let acknowledged = stream.tcp_info().map_or(0, |info| info.acknowledged);
         if std::mem::replace(&mut self.acknowledged, acknowledged) != acknowledged {
@@ -196,45 +201,45 @@ impl Backlog {
     }
 
     /// A chunk stays only if it has bytes.
-    fn read(&mut self, stream: &mut Stream) -> io::Result<usize> {
+    fn read(&mut self, stream: &mut NetStream) -> io::Result<usize> {
         let last = self.chunks.back_mut().expect("the caller has made room");
         let read = stream.try_read(&mut last.bytes, usize::MAX);
         self.chunks.pop_back_if(|last| last.bytes.is_empty());
-        self.note_size();
+        self.record_size();
         read
     }
 
     /// False if the budget has no room.
     fn make_room(&mut self, limit: usize) -> bool {
-        self.borrower.get_or_insert_with(Borrower::register);
-        let has_room = |last: &mut Chunk| last.bytes.end().spare_capacity_mut().len() >= BUF_MIN;
+        self.borrower.get_or_insert_with(MemoryBorrower::register);
+        let has_room = |last: &mut BacklogChunk| last.bytes.end().spare_capacity_mut().len() >= BUF_MIN;
         if self.chunks.back_mut().is_some_and(has_room) {
             return true;
         }
         let _loan = match self.chunks.is_empty() {
             true => None,
-            false if let Some(loan) = Loan::take(CHUNK_BYTES, limit) => Some(loan),
+            false if let Some(loan) = MemoryLoan::take(CHUNK_BYTES, limit) => Some(loan),
             false => return false,
         };
-        let mut bytes = Buf::default();
+        let mut bytes = ByteBuf::default();
         bytes.put_room(Vec::with_capacity(CHUNK_BYTES));
-        self.chunks.push_back(Chunk { bytes, _loan });
+        self.chunks.push_back(BacklogChunk { bytes, _loan });
         true
     }
 
     /// Evicts stalled reservations, or else the connection that holds most. A client that only reads slowly doesn't evict itself.
-    fn claim_room(&self, now: Instant) -> Next {
+    fn claim_room(&self, now: Instant) -> BacklogWait {
         let own = self.borrower.as_ref().expect("the caller has tried to borrow");
         match own.larger_one() {
-            _ if Borrower::evict_stalled() => {}
+            _ if MemoryBorrower::evict_stalled() => {}
             Some(other) => other.evict(),
             None if now >= self.silent_since + SILENCE_MAX => own.evict(),
             None => {}
         }
-        Next::Look(now + SILENCE_MIN)
+        BacklogWait::Recheck(now + SILENCE_MIN)
     }
 
-    fn note_size(&self) {
+    fn record_size(&self) {
         if let Some(own) = &self.borrower {
             own.set_bytes(self.chunks.len() * CHUNK_BYTES);
         }

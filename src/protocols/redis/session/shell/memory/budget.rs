@@ -11,11 +11,11 @@ use parking_lot::Mutex;
 
 /// Borrowed bytes. They go back when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Loan(usize);
+pub(crate) struct MemoryLoan(usize);
 
 /// A connection whose commands wait in borrowed memory.
 #[derive(Debug, Default)]
-pub(crate) struct Borrower {
+pub(crate) struct MemoryBorrower {
     /// The size of its backlog.
     bytes: AtomicUsize,
     /// Since when its reservation waits for a client that makes no progress.
@@ -26,29 +26,29 @@ pub(crate) struct Borrower {
 
 // The counts guard no other memory, so they need no ordering.
 static LENT: AtomicUsize = AtomicUsize::new(0);
-static BORROWERS: Mutex<Vec<Weak<Borrower>>> = Mutex::new(Vec::new());
+static BORROWERS: Mutex<Vec<Weak<MemoryBorrower>>> = Mutex::new(Vec::new());
 
 /// If others need the memory, a stalled client keeps its reservation for this long.
 const STALL_MAX: Duration = Duration::from_secs(3);
 
-impl Loan {
+impl MemoryLoan {
     /// `None` if all loans together would then be above `limit`.
-    pub(super) fn take(bytes: usize, limit: usize) -> Option<Loan> {
+    pub(super) fn take(bytes: usize, limit: usize) -> Option<MemoryLoan> {
         let add = |lent: usize| Some(lent + bytes).filter(|lent| *lent <= limit);
         LENT.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
             .ok()
-            .map(|_| Loan(bytes))
+            .map(|_| MemoryLoan(bytes))
     }
 }
 
-impl Drop for Loan {
+impl Drop for MemoryLoan {
     fn drop(&mut self) {
         LENT.fetch_sub(self.0, Ordering::Relaxed);
     }
 }
 
-impl Borrower {
-    pub(super) fn register() -> Arc<Borrower> {
+impl MemoryBorrower {
+    pub(super) fn register() -> Arc<MemoryBorrower> {
         let borrower = Arc::default();
         let mut all = BORROWERS.lock();
         all.retain(|other| other.strong_count() > 0);
@@ -57,7 +57,7 @@ impl Borrower {
     }
 
     /// The connection that holds most, unless that is this one.
-    pub(super) fn larger_one(&self) -> Option<Arc<Borrower>> {
+    pub(super) fn larger_one(&self) -> Option<Arc<MemoryBorrower>> {
         let all = BORROWERS.lock();
         let largest = all
             .iter()
@@ -68,7 +68,7 @@ impl Borrower {
 
     /// Evicts all connections that have been stalled for too long. False if there is none.
     pub(super) fn evict_stalled() -> bool {
-        let is_late = |other: &Arc<Borrower>| {
+        let is_late = |other: &Arc<MemoryBorrower>| {
             other
                 .stalled_since
                 .lock()

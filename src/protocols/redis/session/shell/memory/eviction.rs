@@ -6,14 +6,14 @@
 
 use std::time::Instant;
 
-use super::backlog::Eviction;
+use super::backlog::EvictionState;
 use crate::base::Reason;
 use crate::observe::paced;
-use crate::protocols::redis::error_reply::ErrorReply;
-use crate::protocols::redis::session::machine::{Context, Event, Progress};
-use crate::protocols::redis::session::shell::Shell;
+use crate::protocols::redis::error_reply::RedisRefusal;
+use crate::protocols::redis::session::machine::{InputMode, MachineContext, MachineEvent};
+use crate::protocols::redis::session::shell::RedisShell;
 
-impl Shell<'_> {
+impl RedisShell<'_> {
     /// Throws commands away, and gives their errors. False if there was nothing to do.
     #[cold]
     pub(in crate::protocols::redis::session::shell) fn refuse_backlog(&mut self) -> bool {
@@ -25,10 +25,10 @@ impl Shell<'_> {
             "waiting commands have filled max_pipeline_bytes ({mib}MiB), so this one was not sent; \
              send shorter pipelines and commands, or raise that key"
         );
-        let error = ErrorReply::new(Reason::Overloaded, detail);
+        let error = RedisRefusal::new(Reason::Overloaded, detail);
         let begun = self.client.backlog.as_ref().and_then(|backlog| backlog.eviction);
         let mut eviction = begun.unwrap_or_else(|| self.begin_eviction(&error));
-        let Shell { machine, client, .. } = self;
+        let RedisShell { machine, client, .. } = self;
         let mut moved = client.read(&mut machine.input);
         if moved {
             eviction.last_input = Instant::now();
@@ -55,15 +55,15 @@ impl Shell<'_> {
         moved || machine.is_ending()
     }
 
-    fn begin_eviction(&mut self, error: &ErrorReply) -> Eviction {
+    fn begin_eviction(&mut self, error: &RedisRefusal) -> EvictionState {
         let machine = &mut self.machine;
-        machine.context.report(Event::Refused {
+        machine.context.report(MachineEvent::Refused {
             error,
             profile: &machine.profile,
             is_observed: false,
         });
         // A command that is under way gets no other answer.
-        let is_streaming = machine.input.progress == Progress::Streaming;
+        let is_streaming = machine.input.progress == InputMode::Streaming;
         if is_streaming {
             machine.abandon_streaming();
             machine.input.skip_rest();
@@ -75,7 +75,7 @@ impl Shell<'_> {
             max_pipeline_bytes = self.budget(),
             "waiting commands have filled max_pipeline_bytes; a client that reads no replies or has stalled loses its connection"
         );
-        Eviction {
+        EvictionState {
             unanswered: is_streaming.into(),
             began: Instant::now(),
             last_input: Instant::now(),

@@ -6,14 +6,14 @@ mod budget;
 mod eviction;
 mod reservation;
 
-pub(super) use self::backlog::Backlog;
-use self::backlog::Intake;
-pub(super) use self::budget::Loan;
-pub(super) use self::reservation::Reservation;
-use super::Shell;
-use crate::protocols::redis::session::machine::{End, OWN_BYTES, Presence};
+use self::backlog::BacklogIntake;
+pub(super) use self::backlog::CommandBacklog;
+pub(super) use self::budget::MemoryLoan;
+pub(super) use self::reservation::MemoryReservation;
+use super::RedisShell;
+use crate::protocols::redis::session::machine::{ClientPresence, OWN_BYTES, RedisSessionEnd};
 
-impl Shell<'_> {
+impl RedisShell<'_> {
     fn budget(&self) -> usize {
         self.env.gate.listener.added.max_pipeline_bytes
     }
@@ -23,7 +23,7 @@ impl Shell<'_> {
     pub(super) fn widen_window(&mut self) {
         let limit = self.budget() / 4;
         let borrow = |bytes| {
-            Loan::take(bytes, limit)
+            MemoryLoan::take(bytes, limit)
                 .map(|loan| self.loans.push(loan))
                 .is_some()
         };
@@ -37,7 +37,7 @@ impl Shell<'_> {
         }
     }
 
-    /// Whether the session has to call [`Shell::reserve`] before it reads on.
+    /// Whether the session has to call [`RedisShell::reserve`] before it reads on.
     #[inline]
     pub(super) fn must_reserve(&self) -> bool {
         let held = self.machine.held_bytes();
@@ -52,13 +52,17 @@ impl Shell<'_> {
     }
 
     /// Waits until the reservation covers what the session holds. The earlier commands go on meanwhile.
-    pub(super) async fn reserve(&mut self) -> Result<(), End> {
+    pub(super) async fn reserve(&mut self) -> Result<(), RedisSessionEnd> {
         let held = self.machine.held_bytes();
         // Half of the budget stays free for backlogs, which can't wait.
         let limit = self.budget() / 2;
-        let mut own = self.client.reservation.take().unwrap_or_else(Reservation::new);
+        let mut own = self
+            .client
+            .reservation
+            .take()
+            .unwrap_or_else(MemoryReservation::new);
         if !own.borrow(held, limit) {
-            self.meanwhile(own.wait_for_room(held, limit)).await?;
+            self.while_relaying(own.wait_for_room(held, limit)).await?;
         }
         self.client.reservation = Some(own);
         Ok(())
@@ -66,26 +70,29 @@ impl Shell<'_> {
 
     /// Updates the reservation and the backlog. Returns true if the client counts as gone from now on.
     #[inline]
-    pub(super) fn tend_memory(&mut self) -> bool {
+    pub(super) fn update_memory(&mut self) -> bool {
         if let Some(own) = self.client.reservation.take() {
-            self.tend_reservation(own);
+            self.update_reservation(own);
         }
-        (!self.client.takes_replies() || self.client.has_backlog()) && self.tend_backlog()
+        (!self.client.takes_replies() || self.client.has_backlog()) && self.update_backlog()
     }
 
     /// Gives back what is not needed any more, and notes whether the client has stalled.
     #[cold]
-    fn tend_reservation(&mut self, mut own: Box<Reservation>) {
+    fn update_reservation(&mut self, mut own: Box<MemoryReservation>) {
         let held = self.machine.held_bytes();
         let is_deciding = self.machine.input.is_deciding();
         if own.borrower.is_evicted() && !is_deciding {
             // The session ends as after the eviction of a backlog.
-            self.client.backlog.get_or_insert_with(Backlog::new).borrower = Some(own.borrower);
+            self.client
+                .backlog
+                .get_or_insert_with(CommandBacklog::new)
+                .borrower = Some(own.borrower);
             return;
         }
         if is_deciding || self.machine.outbox.room() == 0 {
             // The command waits at its fences or in the outbox.
-            own.excuse_client();
+            own.clear_stall();
         } else if held <= OWN_BYTES {
             self.machine.input.shrink();
             return self.machine.outbox.bytes.shrink();
@@ -97,27 +104,27 @@ impl Shell<'_> {
 
     /// Fills the backlog, if the client has stopped reading.
     #[cold]
-    fn tend_backlog(&mut self) -> bool {
+    fn update_backlog(&mut self) -> bool {
         let limit = self.budget();
-        let Shell { machine, client, .. } = self;
+        let RedisShell { machine, client, .. } = self;
         let is_stalled = !client.takes_replies();
-        let backlog = client.backlog.get_or_insert_with(Backlog::new);
+        let backlog = client.backlog.get_or_insert_with(CommandBacklog::new);
         if machine.is_ending() {
             backlog.clear();
         }
         let intake = match machine.is_ending() {
-            _ if !is_stalled || machine.input.has_ended() => Intake::Nothing,
-            true => Intake::Discard,
-            false if machine.takes_large_command() => Intake::Nothing,
-            false => Intake::Keep { limit },
+            _ if !is_stalled || machine.input.has_ended() => BacklogIntake::Nothing,
+            true => BacklogIntake::Discard,
+            false if machine.takes_large_command() => BacklogIntake::Nothing,
+            false => BacklogIntake::Keep { limit },
         };
-        if intake == Intake::Nothing && backlog.is_empty() && !backlog.is_evicted() {
+        if intake == BacklogIntake::Nothing && backlog.is_empty() && !backlog.is_evicted() {
             client.backlog = None;
             return false;
         }
-        let is_broken = backlog.tend(&mut client.stream, intake, is_stalled).is_err();
+        let is_broken = backlog.service(&mut client.stream, intake, is_stalled).is_err();
         if is_broken {
-            machine.input.presence = Presence::Gone;
+            machine.input.presence = ClientPresence::Gone;
         }
         is_broken
     }

@@ -11,14 +11,14 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
-use super::budget::{Borrower, Loan};
+use super::budget::{MemoryBorrower, MemoryLoan};
 use crate::protocols::redis::session::machine::OWN_BYTES;
 
 /// The memory that one session has borrowed for this. It goes back when this is dropped.
-pub(crate) struct Reservation {
-    pub borrower: Arc<Borrower>,
+pub(crate) struct MemoryReservation {
+    pub borrower: Arc<MemoryBorrower>,
     /// Each has [`STEP_BYTES`].
-    loans: Vec<Loan>,
+    loans: Vec<MemoryLoan>,
     overdraft: Option<MutexGuard<'static, ()>>,
     /// What the session held at its client's last progress. `None` while it doesn't wait for its client.
     held_at_progress: Option<usize>,
@@ -31,12 +31,12 @@ const STEP_BYTES: usize = 256 * 1024;
 /// A client counts as stalled until it has sent this much more.
 const PROGRESS_BYTES: usize = 1024 * 1024;
 /// How often a waiting session looks for room and for stalled clients.
-const LOOK_AGAIN: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-impl Reservation {
-    pub(super) fn new() -> Box<Reservation> {
-        Box::new(Reservation {
-            borrower: Borrower::register(),
+impl MemoryReservation {
+    pub(super) fn new() -> Box<MemoryReservation> {
+        Box::new(MemoryReservation {
+            borrower: MemoryBorrower::register(),
             loans: Vec::new(),
             overdraft: None,
             held_at_progress: None,
@@ -50,7 +50,7 @@ impl Reservation {
     /// False if the budget has too little room.
     pub(super) fn borrow(&mut self, held: usize, limit: usize) -> bool {
         while !self.covers(held)
-            && let Some(loan) = Loan::take(STEP_BYTES, limit)
+            && let Some(loan) = MemoryLoan::take(STEP_BYTES, limit)
         {
             self.loans.push(loan);
         }
@@ -58,13 +58,13 @@ impl Reservation {
     }
 
     pub(super) async fn wait_for_room(&mut self, held: usize, limit: usize) {
-        self.excuse_client();
+        self.clear_stall();
         // It keeps its place in the queue between the looks.
         let mut turn = pin!(OVERDRAFT.lock());
         while !self.borrow(held, limit) {
-            self.overdraft = timeout(LOOK_AGAIN, turn.as_mut()).await.ok();
+            self.overdraft = timeout(POLL_INTERVAL, turn.as_mut()).await.ok();
             if self.overdraft.is_none() {
-                Borrower::evict_stalled();
+                MemoryBorrower::evict_stalled();
             }
         }
     }
@@ -82,7 +82,7 @@ impl Reservation {
     }
 
     /// The session waits for something else than its client.
-    pub(super) fn excuse_client(&mut self) {
+    pub(super) fn clear_stall(&mut self) {
         self.held_at_progress = None;
         self.borrower.set_stalled_since(None);
     }

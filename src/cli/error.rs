@@ -1,0 +1,52 @@
+//! The error of a verb, and how a verb prints its result.
+
+use std::io::{ErrorKind, Write};
+use std::ops::ControlFlow;
+use std::process::ExitCode;
+
+/// Why a verb failed: the text for standard error, and the exit code.
+pub(super) struct CliError {
+    code: u8,
+    pub(super) message: String,
+}
+
+impl CliError {
+    /// The verb failed while it ran.
+    pub(super) fn runtime(message: impl Into<String>) -> CliError {
+        CliError {
+            code: super::EXIT_FAILURE,
+            message: message.into(),
+        }
+    }
+
+    /// The configuration or the arguments are wrong.
+    pub(super) fn usage(message: impl Into<String>) -> CliError {
+        CliError {
+            code: super::EXIT_USAGE,
+            message: message.into(),
+        }
+    }
+
+    /// Prints the message and returns the exit code.
+    pub(super) fn report(&self) -> ExitCode {
+        eprintln!("{}", self.message);
+        ExitCode::from(self.code)
+    }
+}
+
+/// Writes a text and a line end to standard output. It is no error if the reader has closed the pipe, as
+/// `head` does.
+pub(super) fn print(text: &str) -> Result<(), CliError> {
+    print_part(text).map(drop)
+}
+
+/// As [`print`], for output that goes on. It breaks if the reader has closed the pipe.
+pub(super) fn print_part(text: &str) -> Result<ControlFlow<()>, CliError> {
+    match writeln!(std::io::stdout(), "{}", text.trim_end()) {
+        Ok(()) => Ok(ControlFlow::Continue(())),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(ControlFlow::Break(())),
+        Err(error) => Err(CliError::runtime(format!(
+            "standard output can't be written: {error}"
+        ))),
+    }
+}

@@ -1,0 +1,49 @@
+//! Warns of a database that nobody can ask for proof when the holders of another backend need it.
+//!
+//! After a crash, a new holder waits for each session that could write its resource, at any backend. Its own login can
+//! look only at its own backend.
+
+use std::collections::{HashMap, HashSet};
+
+use super::CheckedListener;
+use super::reader::ConfigReader;
+use crate::decide::rules::{FenceIndex, FenceSummary, RuleMode};
+
+pub(super) fn check<S>(reader: &mut ConfigReader, listeners: &[CheckedListener<S>]) {
+    let shown: HashMap<_, _> = reader.shown.iter().map(|(key, value)| (&**key, value)).collect();
+    let is = |key, word: &str| shown.get(key).is_some_and(|value| *value == word);
+    if is("store.kind", "memory") || is("store.kind", "etcd") && !is("store.active", "all") {
+        // Proof shortens no wait after a crash there.
+        return;
+    }
+    let (mut with_proof, mut asked) = (Vec::new(), HashSet::new());
+    for (at, one) in listeners.iter().enumerate() {
+        let value = |key| shown.get(&*format!("listeners[{at}].upstream.{key}")).copied();
+        if value("proof").is_some_and(|proof| proof == true) {
+            let backend = one.listener.upstream.to_string();
+            // At Redis, the gate always has a connection of its own.
+            if one.listener.protocol == "redis" || value("username").is_some_and(|name| !name.is_null()) {
+                asked.insert(backend.clone());
+            }
+            with_proof.push((backend, one));
+        }
+    }
+    for (backend, one) in with_proof.iter().filter(|(backend, _)| !asked.contains(backend)) {
+        let own = FenceIndex::of(enforced(one).cloned());
+        let mut others = with_proof.iter().filter(|(other, _)| other != backend);
+        let sharing =
+            others.find(|(_, other)| enforced(other).any(|fence| own.first_overlapping(fence).is_some()));
+        if let Some(((_, other), (at, _))) = sharing.zip(one.fences.first()) {
+            let (name, other) = (&one.listener.name, &other.listener.name);
+            let message = format!(
+                "listener {name:?} has no upstream.username, and can name the same resources as listener {other:?}: after a gate's crash, even an idle connection of {name:?} makes new holders at {other:?} wait for settle_after; set upstream.username, so that the gate can ask for proof, or give the resources names that differ if their data is separate"
+            );
+            reader.warn(*at, message);
+        }
+    }
+}
+
+pub(super) fn enforced<S>(one: &CheckedListener<S>) -> impl Iterator<Item = &FenceSummary> {
+    let fences = one.fences.iter().map(|(_, fence)| fence);
+    fences.filter(|fence| fence.mode == RuleMode::Enforce)
+}

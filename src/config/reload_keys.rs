@@ -1,0 +1,139 @@
+//! Sorts a listener's keys by what their change means for the connections that are open at a reload.
+//!
+//! A key that no list names counts as one of the connection itself, so its change ends them. Thus a new key is safe
+//! until somebody decides that connections can follow it. An entry stands for the keys below it too.
+
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+use serde_json::Value;
+
+/// No write depends on these, or code of their own compares them: `gate/successors.rs`, and `RuleList::is_stricter_than`.
+const COMPARED_ELSEWHERE: &[&str] = &[
+    "name",
+    "bind",
+    "protocol",
+    "mode",
+    "allow",
+    "lock_down",
+    "advertise",
+    "limits",
+    "errors",
+    "unmatched",
+    "ask_for_password",
+    "tls.cert_file",
+    "tls.key_file",
+    "upstream.url",
+    "upstream.destinations",
+    "upstream.tls",
+    "upstream.settle_after",
+    "upstream.after_close",
+    "upstream.connect_timeout",
+    "upstream.response_timeout",
+    "upstream.max_connections",
+    "upstream.username",
+    "upstream.password_file",
+    "upstream.sentinel_username",
+    "upstream.sentinel_password_file",
+    "upstream.sentinel_tls",
+    "rules.name",
+    "rules.match",
+    "rules.captures",
+    "rules.safe_methods",
+    "rules.resource",
+    "rules.fences.resource",
+    "rules.action",
+    "rules.mode",
+    "rules.missing",
+    "rules.allow",
+    "rules.fold_case",
+    "rules.drain_timeout",
+    "rules.forget_after",
+];
+
+/// A connection that moves to the new gate reads these again for each request. `trusted_proxies` is not among them,
+/// because it decides at the start of a connection whether the gate believes a PROXY header.
+const OF_REQUESTS: &[&str] = &[
+    "clients",
+    "s3",
+    "paths",
+    "safe_methods",
+    "encoded_slashes",
+    "method_override",
+    "upgrades",
+    "redirects",
+    "forwarded",
+    "upstream.commit_point",
+    "upstream.in_doubt_statuses",
+    "upstream.host",
+    "upstream.credentials",
+    "upstream.referer_file",
+    "upstream.proof",
+    "upstream.proof_covers",
+];
+
+/// JSON pointers to the keys that count also for a request that is under way. The safest value since the request's start decides.
+const OF_SETTLING: [&str; 5] = [
+    "/upstream/settle_after",
+    "/upstream/after_close",
+    "/upstream/proof",
+    "/upgrades",
+    "/mode",
+];
+
+/// The values of one listener, each with its key.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReloadKeys {
+    pub(crate) of_connection: BTreeSet<String>,
+    pub(crate) of_requests: BTreeSet<String>,
+    pub(crate) of_settling: [Option<Value>; OF_SETTLING.len()],
+    /// The other keys of each rule, such as the token's place and format.
+    pub(crate) of_rules: BTreeSet<BTreeSet<String>>,
+    /// Covers all values.
+    pub(crate) digest: u64,
+}
+
+impl ReloadKeys {
+    /// `listener` is its part of the configuration as JSON.
+    pub(crate) fn of(listener: &Value) -> ReloadKeys {
+        let mut keys = ReloadKeys {
+            of_settling: OF_SETTLING.map(|key| listener.pointer(key).cloned()),
+            digest: BuildHasherDefault::<DefaultHasher>::default().hash_one(listener),
+            ..ReloadKeys::default()
+        };
+        let members = listener.as_object().into_iter().flatten();
+        for (name, value) in members.filter(|(name, _)| *name != "rules") {
+            for (key, value) in leaves(name, value) {
+                let values = match is_among(&key, OF_REQUESTS) {
+                    true => &mut keys.of_requests,
+                    false => &mut keys.of_connection,
+                };
+                values.insert(format!("{key}: {value}"));
+            }
+        }
+        for rule in listener["rules"].as_array().into_iter().flatten() {
+            let values = leaves("rules", rule).into_iter();
+            keys.of_rules
+                .insert(values.map(|(key, value)| format!("{key}: {value}")).collect());
+        }
+        keys
+    }
+}
+
+/// The values at and below `key`. The items of a list have the list's key.
+fn leaves<'v>(key: &str, value: &'v Value) -> Vec<(String, &'v Value)> {
+    match value {
+        _ if value.is_null() || is_among(key, COMPARED_ELSEWHERE) => Vec::new(),
+        Value::Array(items) => items.iter().flat_map(|item| leaves(key, item)).collect(),
+        Value::Object(members) => members
+            .iter()
+            .flat_map(|(name, value)| leaves(&format!("{key}.{name}"), value))
+            .collect(),
+        _ => vec![(key.to_owned(), value)],
+    }
+}
+
+fn is_among(key: &str, entries: &[&str]) -> bool {
+    let mut rests = entries.iter().filter_map(|entry| key.strip_prefix(entry));
+    rests.any(|rest| rest.is_empty() || rest.starts_with('.'))
+}

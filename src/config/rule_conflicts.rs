@@ -1,0 +1,102 @@
+//! Checks the rules of all listeners against each other. If two rules can name the same resource, it has one
+//! mark, and so the rules need the same token format and the same mode.
+
+use std::collections::HashMap;
+
+use super::problem::FilePosition;
+use super::reader::ConfigReader;
+use crate::decide::rules::{FenceIndex, FenceSummary, NamePattern};
+
+/// A fence, after its place in the configuration.
+type PlacedFence = (FilePosition, FenceSummary);
+
+/// Compares each fence with the first one of each other sort that can name the same resource.
+pub(super) fn check_rule_conflicts(reader: &mut ConfigReader, placed_fences: &[&PlacedFence]) {
+    check_floors(reader, placed_fences);
+    let sort = |(_, fence): &PlacedFence| (fence.format, fence.mode, fence.fold_case);
+    let mut sorts: HashMap<_, Vec<usize>> = HashMap::new();
+    for (at, origin) in placed_fences.iter().enumerate() {
+        sorts.entry(sort(origin)).or_default().push(at);
+    }
+    if sorts.len() < 2 {
+        return;
+    }
+    for (own, places) in sorts {
+        let index = FenceIndex::of(places.iter().map(|at| placed_fences[*at].1.clone()));
+        let others = placed_fences
+            .iter()
+            .enumerate()
+            .filter(|(_, other)| sort(other) != own);
+        for (at, second) in others {
+            let first = index.first_overlapping(&second.1).map(|(first, _)| places[first]);
+            if let Some(first) = first.filter(|first| *first < at) {
+                report_conflict(reader, placed_fences[first], second);
+            }
+        }
+    }
+}
+
+/// Warns of a fence whose resources fall under the floor of another rule, unless both forget the same names.
+fn check_floors(reader: &mut ConfigReader, placed_fences: &[&PlacedFence]) {
+    let forgets = |fence: &FenceSummary| fence.shape.forget_after.is_some();
+    let fences = placed_fences.iter().map(|(_, fence)| fence);
+    let index = FenceIndex::of(fences.filter(|fence| forgets(fence)).cloned());
+    for (at, fence) in placed_fences {
+        let is_other = |other: &FenceSummary| {
+            let is_twin = forgets(fence) && NamePattern::of_fence(other) == NamePattern::of_fence(fence);
+            other.rule != fence.rule && !is_twin || !forgets(fence)
+        };
+        let Some((_, other)) = index.first_overlapping_with(fence, is_other) else {
+            continue;
+        };
+        let kept = match forgets(fence) {
+            true => "",
+            false => ", and marks that both rules could name are never forgotten",
+        };
+        let floor = NamePattern::of_fence(other);
+        let hint = match [floor.as_str(), NamePattern::of_fence(fence).as_str()].contains(&"**") {
+            true => {
+                "one of the rules can give any name, so take the tokens of both from one lock service, or move one to another gate with its own marks"
+            }
+            false => "give the rules names that differ, for example by a prefix",
+        };
+        let message = format!(
+            "rule {:?} has forget_after, and its floor {:?} also covers the resource {:?} of rule {:?}: there a first token below the floor is refused{kept}; {hint}",
+            other.rule,
+            floor.as_str(),
+            fence.shape.as_str(),
+            fence.rule,
+        );
+        reader.warn(*at, message);
+    }
+}
+
+fn report_conflict(reader: &mut ConfigReader, (first_at, first): &PlacedFence, (at, second): &PlacedFence) {
+    let both = format!(
+        "the resource {:?} of rule {:?} can have the same name as {:?} of rule {:?} ({first_at})",
+        second.shape.as_str(),
+        second.rule,
+        first.shape.as_str(),
+        first.rule,
+    );
+    if first.format != second.format {
+        let message = format!(
+            "{both}, but the token formats differ ({} and {}), and a resource has one mark; use the same format, or other names",
+            second.format.as_str(),
+            first.format.as_str()
+        );
+        reader.problem(*at, message);
+    }
+    if first.mode != second.mode {
+        let message = format!(
+            "{both}, but one rule enforces and the other observes; use the same mode, or other names"
+        );
+        reader.problem(*at, message);
+    }
+    if first.fold_case != second.fold_case {
+        let message = format!(
+            "{both}, but only one rule has fold_case: one name of the store could then have two fences"
+        );
+        reader.warn(*at, message);
+    }
+}

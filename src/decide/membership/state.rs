@@ -1,0 +1,438 @@
+//! One gate's part in one resource: what it asks of the store next, and what an answer means.
+//!
+//! A plan rests on the latest [`ResourceView`], which may be old. So each write is guarded by tests of all that it rests
+//! on, and each answer brings a new view.
+
+use super::reset_precondition::ResetPrecondition;
+use super::{JoinPurpose, MarkLevel, PendingChange, PlanContext, PlannedOp, ResourceView, TxnCondition};
+use crate::base::Token;
+use crate::decide::owner::Revision;
+
+/// A change that began at this gate.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum LocalChange {
+    /// A higher token.
+    Raise(MarkLevel),
+    /// An operator's reset.
+    Reset(MarkLevel),
+}
+
+/// An [`LocalChange`] change as the fence asks for it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum RequestedChange {
+    Raise(MarkLevel),
+    /// It replaces no other mark than `from`.
+    Reset {
+        from: Option<Token>,
+        to: MarkLevel,
+    },
+}
+
+impl RequestedChange {
+    pub(crate) fn level(self) -> MarkLevel {
+        let (RequestedChange::Raise(level) | RequestedChange::Reset { to: level, .. }) = self;
+        level
+    }
+}
+
+/// The answer for the gate's fence.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct JoinResult {
+    /// The gate uses the resource, and may open its door for the mark.
+    pub is_joined: bool,
+    /// The mark.
+    pub mark: Option<MarkLevel>,
+    /// What has kept the gate from joining.
+    pub want: Option<PendingChange>,
+}
+
+/// What to do next.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub enum PlannedStep {
+    /// Nothing.
+    Rest,
+    /// Wait for others, and read the view from time to time.
+    Wait,
+    /// Carry this out as one transaction, and read the view after it.
+    Do(Vec<PlannedOp>),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+enum MembershipGoal {
+    /// The gate neither uses the resource nor needs it.
+    #[default]
+    Unjoined,
+    /// The store doesn't record a use for a request that it can see to be refused.
+    Join(JoinPurpose),
+    /// The store couldn't tell, and the view doesn't refuse the request.
+    ForceJoin(JoinPurpose),
+    /// The gate uses the resource, and may have writes under way.
+    Joined,
+    /// The gate has drained, and waits until no change is wanted any more.
+    Conclude,
+    /// The gate has drained, and nobody waits for an answer.
+    Leave,
+}
+
+/// The state of one gate for one resource.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub struct Membership {
+    goal: MembershipGoal,
+    own: Option<LocalChange>,
+    /// The store was seen to want `own`, or something higher. When that want is gone, `own` is done.
+    is_pending: bool,
+    /// For an own reset: the mark that it may replace.
+    reset_precondition: Option<ResetPrecondition>,
+    view: ResourceView,
+    /// The goal is newer than the view.
+    is_view_outdated: bool,
+}
+
+impl Membership {
+    /// Asks to join, unless the request is refused. The fence must be away.
+    pub(crate) fn join_for(&mut self, purpose: JoinPurpose) {
+        (self.own, self.is_pending) = (None, false);
+        self.set_goal(MembershipGoal::Join(purpose));
+    }
+
+    /// Asks to leave. The fence must be away.
+    pub fn leave(&mut self) {
+        if self.goal == MembershipGoal::Joined {
+            self.own = None;
+            self.set_goal(MembershipGoal::Leave);
+        }
+    }
+
+    /// Tells the other gates of a higher token, while this one still drains or waits.
+    pub fn announce(&mut self, level: MarkLevel) {
+        if matches!(self.goal, MembershipGoal::Joined | MembershipGoal::Conclude) {
+            self.adopt(LocalChange::Raise(level));
+        }
+    }
+
+    /// Asks for the end of a change. The fence must be shut and drained. Without `own`, the change is another
+    /// gate's.
+    pub fn conclude(&mut self, own: Option<LocalChange>) {
+        own.into_iter().for_each(|own| self.adopt(own));
+        self.set_goal(MembershipGoal::Conclude);
+    }
+
+    /// The same, but a reset is dropped if the store has another mark than the one that it was ordered for.
+    pub(crate) fn conclude_change(&mut self, change: Option<RequestedChange>) {
+        let Some(RequestedChange::Reset { from, to }) = change else {
+            return self.conclude(change.map(|raise| LocalChange::Raise(raise.level())));
+        };
+        // The fence asks again after a failure, and the seat may know more by then.
+        if self.own != Some(LocalChange::Reset(to)) {
+            self.reset_precondition = Some(ResetPrecondition::Token(from));
+        }
+        self.conclude(Some(LocalChange::Reset(to)));
+        if self.view.is_user {
+            self.check_reset_precondition();
+        }
+    }
+
+    /// Whether the own reset will never happen, because the mark has changed since its order.
+    pub(crate) fn has_dropped_reset(&self) -> bool {
+        self.reset_precondition == Some(ResetPrecondition::Changed)
+    }
+
+    /// A want keeps the mark as it is, so the comparison ends with it.
+    fn check_reset_precondition(&mut self) {
+        if !self.is_pending {
+            self.reset_precondition = self
+                .reset_precondition
+                .map(|precondition| precondition.after(&self.view));
+        }
+    }
+
+    /// The store has failed. The fence gets an error, and repeats a change by itself.
+    pub fn fail(&mut self) {
+        if matches!(
+            self.goal,
+            MembershipGoal::Join(_) | MembershipGoal::ForceJoin(_) | MembershipGoal::Conclude
+        ) {
+            // The transaction may have recorded a use.
+            self.set_goal(MembershipGoal::Leave);
+        }
+    }
+
+    /// Takes news of a want. True if the fence has to hear of it.
+    pub fn hear(&mut self, pending: PendingChange, revision: Revision) -> bool {
+        let known = [
+            self.view.mark.map(|mark| mark.1),
+            self.view.want.map(|pending| pending.1),
+        ];
+        let is_newer = known.into_iter().flatten().all(|known| known < revision);
+        if is_newer {
+            self.view.want = Some((pending, revision));
+        }
+        is_newer && matches!(self.goal, MembershipGoal::Joined | MembershipGoal::Conclude)
+    }
+
+    /// The latest view.
+    #[must_use]
+    pub fn view(&self) -> &ResourceView {
+        &self.view
+    }
+
+    /// Whether the seat can be dropped.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.goal == MembershipGoal::Unjoined && self.own.is_none()
+    }
+
+    /// Whether the gate uses the resource, and has not drained.
+    #[must_use]
+    pub fn is_joined(&self) -> bool {
+        self.goal == MembershipGoal::Joined
+    }
+
+    /// Whether a change has begun at this gate.
+    #[must_use]
+    pub fn has_own(&self) -> bool {
+        self.own.is_some()
+    }
+
+    fn set_goal(&mut self, goal: MembershipGoal) {
+        if !matches!(self.own, Some(LocalChange::Reset(_))) {
+            self.reset_precondition = None;
+        }
+        (self.goal, self.is_view_outdated) = (goal, true);
+    }
+
+    fn adopt(&mut self, own: LocalChange) {
+        let is_newer = match (self.own, own) {
+            (Some(LocalChange::Raise(old)), LocalChange::Raise(new)) => old.token < new.token,
+            (Some(LocalChange::Reset(_)), LocalChange::Raise(_)) => false,
+            (old, new) => old != Some(new),
+        };
+        if is_newer {
+            (self.own, self.is_pending) = (Some(own), false);
+        }
+    }
+
+    /// The next step. The goal must not change between this call and [`Membership::see`].
+    #[must_use]
+    pub fn plan(&self, context: &PlanContext<'_>) -> PlannedStep {
+        match self.goal {
+            MembershipGoal::Unjoined => PlannedStep::Rest,
+            MembershipGoal::Join(purpose) => PlannedStep::Do(purpose.txn_ops(false, context)),
+            MembershipGoal::ForceJoin(purpose) => PlannedStep::Do(purpose.txn_ops(true, context)),
+            MembershipGoal::Leave => {
+                PlannedStep::Do(vec![self.hand_over_op(context).unwrap_or(PlannedOp::Unuse)])
+            }
+            MembershipGoal::Joined => self
+                .publish_op(context)
+                .map_or(PlannedStep::Rest, |op| PlannedStep::Do(vec![op])),
+            MembershipGoal::Conclude => self.plan_conclusion(context),
+        }
+    }
+
+    /// Finishes another gate's raise while this one leaves. Nobody watches uses, so that gate would not notice a leave.
+    fn hand_over_op(&self, context: &PlanContext<'_>) -> Option<PlannedOp> {
+        let is_awaited = self.own.is_none() && matches!(self.view.want, Some((PendingChange::Raise(_), _)));
+        let finish = self.finish_ops(context).filter(|_| is_awaited)?;
+        let tests = [self.view_unchanged(), vec![TxnCondition::NoOthers]].concat();
+        Some(PlannedOp::If(tests, finish, vec![PlannedOp::Unuse]))
+    }
+
+    /// Gives the use up, or takes it again if another gate has finished this one's raise.
+    fn wait_op(&self) -> PlannedOp {
+        let Some(LocalChange::Raise(own)) = self.own.filter(|_| self.is_pending) else {
+            return PlannedOp::Unuse;
+        };
+        let is_mark = TxnCondition::MarkBetween(own.format, own.token, Token(own.token.0.saturating_add(1)));
+        PlannedOp::If(
+            vec![TxnCondition::WantIs(Revision(0)), is_mark],
+            vec![PlannedOp::Use],
+            vec![PlannedOp::Unuse],
+        )
+    }
+
+    fn plan_conclusion(&self, context: &PlanContext<'_>) -> PlannedStep {
+        let ResourceView {
+            want: pending,
+            others,
+            ..
+        } = &self.view;
+        if let Some((PendingChange::Reset(_, by), revision)) = *pending
+            && (context.is_retired)(by)
+        {
+            return PlannedStep::Do(vec![PlannedOp::If(
+                vec![TxnCondition::WantIs(revision)],
+                vec![PlannedOp::Unwant],
+                Vec::new(),
+            )]);
+        }
+        let settled = others.iter().copied().filter(|gate| (context.is_settled)(*gate));
+        let cleared: Vec<PlannedOp> = settled.take(CLEARED_MAX).map(PlannedOp::Clear).collect();
+        let publish = self.publish_op(context);
+        let has_to_write = publish.is_some() || self.is_view_outdated || self.view.is_user;
+        let otherwise: Vec<PlannedOp> = [self.wait_op()].into_iter().chain(publish).collect();
+        match self.finish_ops(context) {
+            _ if !cleared.is_empty() => PlannedStep::Do(cleared),
+            Some(finish) if has_to_write || others.is_empty() => {
+                let tests = [self.view_unchanged(), vec![TxnCondition::NoOthers]].concat();
+                PlannedStep::Do(vec![PlannedOp::If(tests, finish, otherwise)])
+            }
+            _ if has_to_write => PlannedStep::Do(otherwise),
+            _ => PlannedStep::Wait,
+        }
+    }
+
+    /// What ends the change, if the view still holds and no other gate uses the resource.
+    fn finish_ops(&self, context: &PlanContext<'_>) -> Option<Vec<PlannedOp>> {
+        let own = self.own_raise(context);
+        match self.view.want.map(|pending| pending.0) {
+            _ if context.is_held => None,
+            Some(PendingChange::Reset(level, by)) => (by == context.me && self.is_pending).then(|| {
+                vec![
+                    PlannedOp::Mark(level),
+                    PlannedOp::Audit,
+                    PlannedOp::Unwant,
+                    PlannedOp::Unuse,
+                ]
+            }),
+            _ if self.has_reset_to_come() && !self.is_pending => None,
+            Some(PendingChange::Raise(level)) => {
+                // A higher token that was wanted before has been dropped by a reset.
+                let leads =
+                    |own: &MarkLevel| own.token == level.token || own.token > level.token && !self.is_pending;
+                Some(match own.filter(leads) {
+                    Some(own) => vec![PlannedOp::Mark(own), PlannedOp::Unwant, PlannedOp::Use],
+                    None => vec![PlannedOp::Mark(level), PlannedOp::Unwant, PlannedOp::Unuse],
+                })
+            }
+            None => (!self.is_pending).then_some(vec![PlannedOp::Mark(own?), PlannedOp::Use]),
+        }
+    }
+
+    /// What puts this gate's change into the store, if it is not there yet.
+    fn publish_op(&self, context: &PlanContext<'_>) -> Option<PlannedOp> {
+        let pending = match (
+            self.own.filter(|_| !self.is_pending)?,
+            self.view.want.map(|pending| pending.0),
+        ) {
+            (_, Some(PendingChange::Reset(..))) => return None,
+            (LocalChange::Reset(_), _) if self.reset_precondition.is_some_and(|mark| !mark.is_present()) => {
+                return None;
+            }
+            (LocalChange::Reset(level), _) => PendingChange::Reset(level, context.me),
+            (LocalChange::Raise(own), Some(PendingChange::Raise(level))) if own.token <= level.token => {
+                return None;
+            }
+            (LocalChange::Raise(_), _) => PendingChange::Raise(self.own_raise(context)?),
+        };
+        Some(PlannedOp::If(
+            self.view_unchanged(),
+            vec![PlannedOp::Want(pending)],
+            Vec::new(),
+        ))
+    }
+
+    fn has_reset_to_come(&self) -> bool {
+        matches!(self.own, Some(LocalChange::Reset(_))) && !self.has_dropped_reset()
+    }
+
+    /// This gate's token, if it would raise the mark of the view. A resource without a mark may have had one.
+    fn own_raise(&self, context: &PlanContext<'_>) -> Option<MarkLevel> {
+        let Some(LocalChange::Raise(own)) = self.own else {
+            return None;
+        };
+        let raises = match self.view.mark {
+            Some((mark, _)) => mark.token < own.token,
+            None => context.floor.is_none_or(|floor| floor <= own.token),
+        };
+        raises.then_some(own)
+    }
+
+    fn view_unchanged(&self) -> Vec<TxnCondition> {
+        let ResourceView {
+            mark, want: pending, ..
+        } = self.view;
+        let mut tests = vec![
+            TxnCondition::MarkIs(mark.map_or(Revision(0), |mark| mark.1)),
+            TxnCondition::WantIs(pending.map_or(Revision(0), |pending| pending.1)),
+        ];
+        tests.extend(mark.is_none().then_some(TxnCondition::FloorsAreKnown));
+        tests
+    }
+
+    /// Takes the view after the planned transaction, or a later view if the plan was to wait. Gives the answer for
+    /// the fence, if there is one now.
+    pub fn see(&mut self, view: ResourceView, context: &PlanContext<'_>) -> Option<JoinResult> {
+        (self.view, self.is_view_outdated) = (view, false);
+        let ResourceView {
+            mark,
+            want: pending,
+            is_user,
+            ..
+        } = self.view;
+        let (mark, pending) = (mark.map(|mark| mark.0), pending.map(|pending| pending.0));
+        self.is_pending |= match (self.own, pending) {
+            (Some(LocalChange::Raise(own)), Some(PendingChange::Raise(level))) => own.token <= level.token,
+            // A reset drops the raises that it finds.
+            (Some(LocalChange::Raise(_)), Some(PendingChange::Reset(..))) => true,
+            (Some(LocalChange::Reset(own)), Some(pending)) => {
+                pending == PendingChange::Reset(own, context.me)
+            }
+            (None, _) | (_, None) => false,
+        };
+        self.check_reset_precondition();
+        let is_to_come = self.has_reset_to_come() || self.own_raise(context).is_some();
+        let highest = mark.map(|mark| mark.token).or(context.floor);
+        let is_joined = match self.goal {
+            MembershipGoal::Unjoined | MembershipGoal::Joined => return None,
+            MembershipGoal::Leave if self.view.others.is_empty() && self.hand_over_op(context).is_some() => {
+                return None;
+            }
+            MembershipGoal::Leave => {
+                self.goal = MembershipGoal::Unjoined;
+                // The fence will ask for a reset again, and it must not happen twice.
+                self.own = self.own.filter(|own| matches!(own, LocalChange::Reset(_)));
+                self.is_pending &= self.own.is_some();
+                return None;
+            }
+            MembershipGoal::Conclude if pending.is_some() || is_to_come && !self.is_pending => return None,
+            #[cfg(fence_mistakes)]
+            MembershipGoal::Join(_) if crate::mistakes::makes("join-records-no-use") => pending.is_none(),
+            MembershipGoal::Join(purpose)
+                if !is_user && pending.is_none() && !purpose.is_refused_by(highest) =>
+            {
+                self.goal = MembershipGoal::ForceJoin(purpose);
+                return None;
+            }
+            MembershipGoal::Conclude | MembershipGoal::Join(_) | MembershipGoal::ForceJoin(_) => is_user,
+        };
+        // The fence is going to ask for the end of its own want, and the seat needs its view for that.
+        let own_pending = self
+            .proposed_token()
+            .filter(|proposed| pending == Some(PendingChange::Raise(*proposed)));
+        (self.own, self.is_pending) = (own_pending.map(LocalChange::Raise), own_pending.is_some());
+        self.goal = if is_joined {
+            MembershipGoal::Joined
+        } else {
+            MembershipGoal::Unjoined
+        };
+        Some(JoinResult {
+            is_joined,
+            mark,
+            want: pending,
+        })
+    }
+
+    /// What the present join may raise the mark to.
+    pub(crate) fn proposed_token(&self) -> Option<MarkLevel> {
+        match self.goal {
+            MembershipGoal::Join(purpose) | MembershipGoal::ForceJoin(purpose) => purpose.proposed_token,
+            MembershipGoal::Unjoined
+            | MembershipGoal::Joined
+            | MembershipGoal::Conclude
+            | MembershipGoal::Leave => None,
+        }
+    }
+}
+
+/// A transaction has room for few operations.
+const CLEARED_MAX: usize = 8;

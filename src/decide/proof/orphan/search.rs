@@ -1,0 +1,118 @@
+//! Which of this gate's upstreams leads to a session's server.
+//!
+//! The URL in the session's record is only the first guess: a server can have many addresses, and one address can lead to
+//! different servers on two hosts. So the other upstreams are asked too, and the server's own answer decides.
+//!
+//! A session's *homes* are the upstream with the recorded URL, and each one whose server has turned out to be the
+//! session's. Only at a home does a failed look say something about the session. A session is *stray* if the gate
+//! has none of its homes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::{NoProofReason, ProbeFinding};
+
+/// The upstreams of the gate's listeners that have proof, by their URLs.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ProofUpstreams {
+    pub(crate) all: BTreeSet<String>,
+    /// Those where the gate can look without a client.
+    pub(crate) provers: BTreeSet<String>,
+}
+
+/// What the upstreams have said about one session.
+#[derive(Debug)]
+pub(super) struct ServerSearch {
+    results: BTreeMap<Arc<str>, SearchResult>,
+}
+
+#[derive(PartialEq, Eq, Debug)]
+enum SearchResult {
+    /// `sees`: the last look there has told what has become of the session.
+    Home { sees: bool },
+    /// It leads to another server.
+    Elsewhere,
+    /// The look has failed for this reason.
+    Failed(Arc<str>),
+}
+
+impl ServerSearch {
+    pub(super) fn new(recorded: &Arc<str>) -> ServerSearch {
+        let results = [(Arc::clone(recorded), SearchResult::Home { sees: false })].into();
+        ServerSearch { results }
+    }
+
+    pub(super) fn is_home(&self, upstream: &str) -> bool {
+        matches!(self.results.get(upstream), Some(SearchResult::Home { .. }))
+    }
+
+    pub(super) fn has_home_among(&self, upstreams: &BTreeSet<String>) -> bool {
+        let mut known = self.results.keys();
+        known.any(|upstream| self.is_home(upstream) && upstreams.contains(&**upstream))
+    }
+
+    pub(super) fn is_stray(&self, upstreams: &ProofUpstreams) -> bool {
+        !self.has_home_among(&upstreams.all)
+    }
+
+    pub(super) fn is_unprobed(&self, upstream: &str) -> bool {
+        !self.results.contains_key(upstream)
+    }
+
+    pub(super) fn is_ruled_out(&self, upstream: &str) -> bool {
+        self.results.get(upstream) == Some(&SearchResult::Elsewhere)
+    }
+
+    /// Whether the session is stray, and a prover has not had its first look.
+    pub(super) fn is_pending(&self, upstreams: &ProofUpstreams) -> bool {
+        self.is_stray(upstreams) && upstreams.provers.iter().any(|prover| self.is_unprobed(prover))
+    }
+
+    /// Whether a prover sees the session. That one will also report when it has lost sight of it.
+    fn is_in_sight(&self, upstreams: &ProofUpstreams) -> bool {
+        self.results.iter().any(|(upstream, result)| {
+            *result == SearchResult::Home { sees: true } && upstreams.provers.contains(&**upstream)
+        })
+    }
+
+    pub(super) fn add_home(&mut self, upstream: &str) {
+        if !self.is_home(upstream) {
+            self.results
+                .insert(upstream.into(), SearchResult::Home { sees: false });
+        }
+    }
+
+    /// Takes the result of a look. False if it says nothing about the session.
+    pub(super) fn record(
+        &mut self,
+        upstream: &str,
+        finding: &ProbeFinding,
+        upstreams: &ProofUpstreams,
+    ) -> bool {
+        let sees = !finding.is_inconclusive();
+        let result = match finding {
+            _ if sees || self.is_home(upstream) => SearchResult::Home { sees },
+            ProbeFinding::Unprovable(NoProofReason::Unseen(why)) if !self.is_ruled_out(upstream) => {
+                SearchResult::Failed(Arc::clone(why))
+            }
+            _ => SearchResult::Elsewhere,
+        };
+        self.results.insert(upstream.into(), result);
+        sees || self.is_home(upstream) && !self.is_in_sight(upstreams)
+    }
+
+    /// Why a stray session has not been found, for people.
+    pub(super) fn why_not_found(&self, upstreams: &ProofUpstreams) -> String {
+        let failure = self.results.iter().find_map(|(upstream, result)| match result {
+            SearchResult::Failed(why) => Some(format!("at {upstream}: {why}")),
+            SearchResult::Home { .. } | SearchResult::Elsewhere => None,
+        });
+        let detail = failure.as_deref().unwrap_or(match upstreams.all == upstreams.provers {
+            true => "the server has restarted, or the gate needs a listener that leads to it",
+            false => "a new holder's login may still find it; set upstream.username, so that the gate can ask by itself",
+        });
+        format!(
+            "no listener with proof has this upstream.url, and the session was not found at another: {detail}"
+        )
+    }
+}

@@ -1,0 +1,43 @@
+//! Rules with `action: pass`. No other fence stands behind such a rule, so it takes a request only if no store could
+//! read that as another one.
+
+use super::claims::deny;
+use super::path::PathSegments;
+use super::request::RequestView;
+use super::{HttpRule, SAFE_METHODS};
+use crate::base::Reason;
+use crate::decide::rules::verdict::RequestClaims;
+use crate::decide::rules::{AnyRule, ReadPolicy};
+
+impl HttpRule {
+    /// This rule passes, and takes the request.
+    pub(super) fn apply_pass(&self, view: &RequestView<'_>, path: &PathSegments, claims: &mut RequestClaims) {
+        claims.record_passing_match(self, view.write, &view.request.from);
+        if !self.path.is_any() && (path.tail.is_some() || path.text.contains(';')) {
+            claims.object(deny(Reason::AmbiguousPath, ODD_PATH, Some(self)));
+        }
+    }
+
+    /// Whether this rule passes, and lists a method that usually reads.
+    pub(super) fn passes_reads(&self) -> bool {
+        self.passes() && self.listed().any(|method| SAFE_METHODS.contains(&method))
+    }
+
+    /// A method of which this rule, which passes, takes all requests that `later` would fence or deny.
+    pub(crate) fn hidden_method(&self, later: &HttpRule, is_safe: impl Fn(&str) -> bool) -> Option<String> {
+        let is_taken = |method: &&str| match later.is_safe(method, &is_safe) {
+            true => later.matches_reads() && later.reads == ReadPolicy::Raise,
+            false => later.matches_write(Some(method)),
+        };
+        let method = self.listed().find(is_taken)?;
+        self.covers_target(later, &later.conditions.hosts)
+            .then(|| method.to_owned())
+    }
+
+    fn listed(&self) -> impl Iterator<Item = &str> {
+        self.methods.iter().flatten().map(|method| &**method)
+    }
+}
+
+const ODD_PATH: &str =
+    "the rule has action: pass, and stores differ on a path with a ;, an empty segment or an encoded slash";

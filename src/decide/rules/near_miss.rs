@@ -1,0 +1,88 @@
+//! Finds the rule that was probably meant for a write whose token nothing compares.
+
+use std::sync::Arc;
+
+use super::RuleTerms;
+
+/// A write that has missed the fences, in words.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NearMiss {
+    /// The request, the command or the login. It is the client's text.
+    pub(crate) subject: String,
+    /// The nearest of the rules that have a fence.
+    pub(crate) rule: Option<Arc<str>>,
+    /// Why that rule doesn't compare the token.
+    pub(crate) why: Option<String>,
+    /// A typing error could explain the difference.
+    pub(crate) is_close: bool,
+}
+
+impl NearMiss {
+    pub(crate) fn without_rule(subject: String) -> NearMiss {
+        NearMiss {
+            subject,
+            ..NearMiss::default()
+        }
+    }
+
+    pub(super) fn near(subject: String, rule: &RuleTerms, distance: usize, why: String) -> NearMiss {
+        NearMiss {
+            subject,
+            rule: Some(Arc::clone(&rule.name)),
+            why: Some(why),
+            is_close: distance <= 2,
+        }
+    }
+
+    /// The rule takes the write, but as one without a token.
+    pub(super) fn unread(subject: String, rule: &RuleTerms) -> NearMiss {
+        let why =
+            "matches, but looks for the token in another place, and its key missing lets the write pass";
+        NearMiss::near(subject, rule, 0, why.into())
+    }
+}
+
+/// The first rule with the smallest distance. `measure` also gets the distance that is to be beaten.
+pub(super) fn nearest<'r, R>(
+    rules: impl Iterator<Item = &'r R>,
+    measure: impl Fn(&R, usize) -> usize,
+) -> Option<(&'r R, usize)> {
+    rules.fold(None, |best, rule| {
+        let limit = best.map_or(usize::MAX, |(_, distance)| distance);
+        let distance = measure(rule, limit);
+        if distance < limit {
+            Some((rule, distance))
+        } else {
+            best
+        }
+    })
+}
+
+/// How many bytes have to be added, removed or replaced until the text fits the pattern, in which `*` and
+/// `{name}` take any text. Letter case doesn't count. From `limit` on, the number is not exact.
+pub(super) fn distance(pattern: &str, text: &[u8], limit: usize) -> usize {
+    let text = &text[..text.len().min(BYTES_MAX)];
+    // For each start of the text, its distance from the part of the pattern that was read.
+    let mut row: Vec<usize> = (0..=text.len()).collect();
+    let mut bytes = pattern.bytes().take(BYTES_MAX);
+    while let Some(wanted) = bytes.next() {
+        if wanted == b'*' || wanted == b'{' && bytes.any(|byte| byte == b'}') {
+            (1..row.len()).for_each(|at| row[at] = row[at].min(row[at - 1]));
+            continue;
+        }
+        let mut diagonal = row[0];
+        row[0] += 1;
+        for (at, byte) in text.iter().enumerate() {
+            let replaced = diagonal + usize::from(!byte.eq_ignore_ascii_case(&wanted));
+            diagonal = row[at + 1];
+            row[at + 1] = replaced.min(diagonal + 1).min(row[at] + 1);
+        }
+        if row.iter().all(|distance| *distance >= limit) {
+            break;
+        }
+    }
+    row[text.len()]
+}
+
+/// So much of a client's text is compared and shown.
+pub(super) const BYTES_MAX: usize = 160;

@@ -1,0 +1,79 @@
+//! What reaches a Redis rule, for `check` and `explain`: the commands that earlier rules leave it, and the parts
+//! of a key.
+
+use super::keys::KeyCaptures;
+use super::{CommandKey, RedisRule, RedisRuleInput, RedisRules};
+use crate::decide::rules::{RuleAction, ShadowingRules};
+
+impl RedisRules {
+    /// What the captures of its rule take of a key, in words, if that is not plain to see.
+    pub(crate) fn show_captures(&self, input: &RedisRuleInput<'_>, key: CommandKey<'_>) -> Option<String> {
+        let pattern = self
+            .rule_of_key(input, key, &mut KeyCaptures::new())?
+            .keys
+            .as_ref()?;
+        let shown = pattern.show_captures(key.name)?;
+        Some(format!(
+            "{} by {}: {shown}",
+            key.name.escape_ascii(),
+            pattern.as_str()
+        ))
+    }
+}
+
+impl RedisRule {
+    /// Whether this rule takes every key of `later`, for the commands that both take.
+    pub(super) fn covers_keys(&self, later: &RedisRule) -> bool {
+        match (&self.keys, &later.keys) {
+            (None, None) => {
+                self.undeclared_keys == later.undeclared_keys
+                    || self.commands.is_none() && !self.undeclared_keys
+            }
+            (None, Some(_)) => !self.undeclared_keys,
+            (Some(mine), Some(theirs)) => mine.covers(theirs),
+            (Some(_), None) => false,
+        }
+    }
+
+    /// The earlier rules that take all writes of this one together, each some commands.
+    pub(crate) fn shadow<'r>(
+        &self,
+        earlier: impl Iterator<Item = &'r RedisRule> + Clone,
+    ) -> Option<ShadowingRules> {
+        let wider = earlier.filter(|first| first.covers_keys(self));
+        let commands = self.commands.iter().flatten().map(|name| Some(&**name));
+        let mut shadow = ShadowingRules::default();
+        for command in commands.chain(self.commands.is_none().then_some(None)) {
+            let mut takers = wider.clone().filter(|first| first.lists(command));
+            shadow.add(takers.clone().next()?);
+            let fences = |rule: &RedisRule| rule.action == RuleAction::Fence;
+            shadow.leaves_reads |= fences(self) && !takers.any(fences);
+        }
+        Some(shadow)
+    }
+
+    /// A command of which this rule, which passes, takes all that `later` would fence or deny. A rule that lists no
+    /// commands is meant for those with keys.
+    pub(crate) fn hidden_command(
+        &self,
+        later: &RedisRule,
+        has_keys: impl Fn(&str) -> bool,
+    ) -> Option<String> {
+        let is_taken = |name: &&str| later.lists(Some(name)) && (later.commands.is_some() || has_keys(name));
+        let command = self
+            .commands
+            .iter()
+            .flatten()
+            .map(|name| &**name)
+            .find(is_taken)?;
+        self.covers_keys(later).then(|| command.to_ascii_uppercase())
+    }
+
+    /// `None` stands for every command. A rule for `config` also takes `config set`.
+    fn lists(&self, command: Option<&str>) -> bool {
+        let container = command.and_then(|command| command.split(' ').next());
+        let is_it = |known: &str| Some(known) == command || Some(known) == container;
+        let commands = self.commands.as_deref();
+        commands.is_none_or(|commands| commands.iter().any(|known| is_it(known)))
+    }
+}

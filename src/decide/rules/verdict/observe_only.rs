@@ -1,0 +1,46 @@
+//! The verdict at a listener that only observes. Its request goes through, and one [`ObservingRule`] says what the same listener
+//! would do if it enforced.
+
+use super::{ObjectionKind, ObservingRule, RequestClaims, RuleObjection, most_severe};
+use crate::base::Reason;
+
+impl RequestClaims {
+    /// Lets the request through, unless a rule's `allow` excludes the client or its body is still needed.
+    #[inline]
+    pub(crate) fn waive(&mut self) {
+        if self.refusal.is_some() || self.observers.len() > 1 {
+            self.waive_with(None);
+        }
+    }
+
+    /// The same for a request that an enforcing listener refuses for this reason, before it asks any rule.
+    #[cold]
+    pub(crate) fn waive_violation(&mut self, reason: Reason, detail: &'static str) {
+        self.waive_with(Some(RuleObjection::new(
+            ObjectionKind::Uncertain(reason, detail),
+            None,
+        )));
+    }
+
+    fn waive_with(&mut self, violation: Option<RuleObjection>) {
+        let binds = |objection: RuleObjection| {
+            matches!(objection.kind, ObjectionKind::Excluded | ObjectionKind::NeedsBody)
+        };
+        if self.refusal.is_some_and(binds) {
+            return;
+        }
+        // They come first, because an objection that refuses in every mode usually ends the extraction.
+        let of_rules = self.observers().filter_map(|observer| observer.objection);
+        let objection = violation.or_else(|| most_severe(&self.resources, of_rules.chain(self.refusal)));
+        let is_unmatched =
+            |objection: RuleObjection| matches!(objection.kind, ObjectionKind::Unmatched { write: true, .. });
+        self.writes_unmatched |= objection.is_some_and(is_unmatched);
+        self.refusal = None;
+        self.has_conflict = false;
+        self.observers.clear();
+        self.observers.push(ObservingRule {
+            rule: objection.map_or(self.rule, |objection| objection.rule),
+            objection,
+        });
+    }
+}

@@ -1,0 +1,247 @@
+//! Settings and gates of any protocol, for the server, which knows no protocol.
+
+use std::any::Any;
+use std::collections::HashMap;
+use std::fmt::Debug;
+use std::future::Future;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use tokio::net::TcpStream;
+
+#[cfg(doc)]
+use super::Protocol;
+use super::explain::NO_BODY;
+use super::{ExplainQuery, GateContext, SiblingGates};
+use crate::base::IdleFlag;
+use crate::config::ListenerConfig;
+use crate::decide::proof::{self, OrphanedSession};
+use crate::decide::rules::{FenceRename, RenameEffect, RuleTerms};
+use crate::gate::upstream::{OwnLoginStatus, UpstreamProbeError, UpstreamStatus};
+use crate::net::WatchedFiles;
+use crate::observe::recent::traffic::ListenerTraffic;
+use crate::observe::{DecisionCounters, UpstreamLevels};
+
+/// A listener's settings, of any protocol.
+pub trait AnySettings: Debug + Send + Sync {
+    /// The gate of a listener with these settings. `before` is the gate that it replaces.
+    fn gate(
+        &self,
+        listener: &Arc<ListenerConfig>,
+        context: &GateContext,
+        before: Option<&dyn AnyGate>,
+    ) -> Arc<dyn AnyGate>;
+
+    /// [`AnySettings::gate`] for a listener that takes the clients of several gates. The one that it replaces
+    /// comes first.
+    fn merged_gate(
+        &self,
+        listener: &Arc<ListenerConfig>,
+        context: &GateContext,
+        before: &[&dyn AnyGate],
+    ) -> Arc<dyn AnyGate> {
+        self.gate(listener, context, before.first().copied())
+    }
+
+    /// See [`Protocol::explain`].
+    ///
+    /// # Errors
+    /// What is wrong with the question.
+    fn explain(&self, listener: &ListenerConfig, query: &ExplainQuery) -> Result<String, String>;
+
+    /// See [`Protocol::explain_with_body`].
+    #[doc(hidden)]
+    fn explain_with_body(
+        &self,
+        _: &ListenerConfig,
+        _: &ExplainQuery,
+        _body: &[u8],
+    ) -> Result<String, String> {
+        Err(NO_BODY.into())
+    }
+
+    /// The name of the lock that guards a resource, if an entry of `locks` covers it.
+    fn lock_of(&self, _resource: &str) -> Option<String> {
+        None
+    }
+
+    /// Whether some requests get other names than under `before`. False if `before` is of another protocol.
+    fn renames(&self, before: &dyn AnySettings) -> bool;
+
+    /// What the rules do with the requests that those of `before` fence. `None` if `before` is of another protocol.
+    #[doc(hidden)]
+    fn renaming(&self, _before: &dyn AnySettings) -> Option<RenameEffect> {
+        None
+    }
+
+    /// The fences whose names differ from those of `before`, or without it from those of all earlier rules.
+    #[doc(hidden)]
+    fn renamed_fences(&self, _before: Option<&dyn AnySettings>) -> Vec<FenceRename> {
+        Vec::new()
+    }
+
+    /// Takes over the names of these earlier settings now, and not only when the gate is made.
+    #[doc(hidden)]
+    fn inherit(&self, _before: &[&dyn AnySettings]) {}
+
+    /// Takes over the names of settings that an earlier run or another gate had. The gate may exist already.
+    #[doc(hidden)]
+    fn recall(&self, _earlier: &dyn AnySettings) {}
+
+    /// Makes each request for one of these resources count under its other names too, until the rename ends.
+    #[doc(hidden)]
+    fn set_spellings(&self, _by_resource: HashMap<String, Vec<String>>) {}
+
+    /// See [`AnyGate::keeps_old_names`].
+    #[doc(hidden)]
+    fn keeps_old_names(&self) -> bool {
+        false
+    }
+
+    /// `s3.domains`, if the listener has the key `s3`.
+    #[doc(hidden)]
+    fn s3_domains(&self) -> Option<Vec<String>> {
+        None
+    }
+
+    /// The description of the rules, and then those of the earlier rules whose names they keep. `describe` makes the
+    /// first one, once.
+    #[doc(hidden)]
+    fn descriptions(&self, describe: &dyn Fn() -> String) -> Vec<Arc<str>> {
+        vec![describe().into()]
+    }
+
+    /// What reads other settings of the same protocol.
+    #[doc(hidden)]
+    fn reader(&self) -> fn(&str) -> Option<Box<dyn AnySettings>> {
+        |_| None
+    }
+
+    /// Whether the rules could stop a write that those of `before` let through.
+    fn is_stricter_than(&self, _before: &dyn AnySettings) -> bool {
+        true
+    }
+
+    /// See [`Protocol::credentials`].
+    fn credentials(&self) -> Option<Arc<dyn WatchedFiles>>;
+
+    /// See [`Protocol::records_sessions`].
+    #[doc(hidden)]
+    fn records_sessions(&self) -> bool {
+        false
+    }
+
+    /// See [`Protocol::proves_alone`].
+    #[doc(hidden)]
+    fn proves_alone(&self) -> bool {
+        false
+    }
+
+    /// The protocol's own type of settings.
+    fn as_any(&self) -> &dyn Any;
+}
+
+/// Reads the text of a configuration with one listener, without environment variables. `None` if it is not valid.
+pub(crate) type SettingsParser = fn(&str) -> Option<Box<dyn AnySettings>>;
+
+/// A gate of any protocol.
+pub trait AnyGate: Any + Debug + Send + Sync {
+    /// Makes one core's part.
+    fn part(self: Arc<Self>) -> Box<dyn CoreListener>;
+    /// Whether requests are also fenced under names of earlier configurations.
+    fn keeps_old_names(&self) -> bool;
+    /// Each rule with its counters. `None` stands for the requests that no rule matches.
+    fn rule_counters(&self) -> Vec<(Option<&RuleTerms>, &DecisionCounters)>;
+    /// See [`Protocol::explain`]. It may block the thread while it asks the backend.
+    ///
+    /// # Errors
+    /// What is wrong with the question.
+    fn explain(&self, query: &ExplainQuery) -> Result<String, String>;
+    /// See [`Protocol::explain_with_body`].
+    #[doc(hidden)]
+    fn explain_with_body(&self, _: &ExplainQuery, _body: &[u8]) -> Result<String, String> {
+        Err(NO_BODY.into())
+    }
+    /// See [`Protocol::probe`].
+    fn probe(self: Arc<Self>) -> Pin<Box<dyn Future<Output = Result<(), UpstreamProbeError>> + Send>>;
+    /// See [`Protocol::try_login`]. A fault stays in [`AnyGate::finding`] until a later trial succeeds.
+    #[doc(hidden)]
+    fn try_login(&self) -> Pin<Box<dyn Future<Output = OwnLoginStatus> + Send + '_>> {
+        Box::pin(async { OwnLoginStatus::Absent })
+    }
+    /// What the gate knows about the roles of its servers. `None` if it doesn't ask them.
+    #[doc(hidden)]
+    fn finding(&self) -> Option<UpstreamStatus> {
+        None
+    }
+    /// The state of its connections to the backend, for the metrics.
+    #[doc(hidden)]
+    fn upstream_levels(&self) -> Option<UpstreamLevels> {
+        None
+    }
+    /// The requests that the listener has observed, refused or left unmatched.
+    #[doc(hidden)]
+    fn traffic(&self) -> Option<ListenerTraffic> {
+        None
+    }
+    /// Forgets these requests.
+    #[doc(hidden)]
+    fn reset_traffic(&self) {}
+    /// Drops what all gates know about older and newer primaries. It blocks the thread. `None` if the listener has a
+    /// single server.
+    #[doc(hidden)]
+    fn forget_primary(&self) -> Option<Result<(), String>> {
+        None
+    }
+    /// See [`Protocol::prove`].
+    #[doc(hidden)]
+    fn prove<'a>(&'a self, _orphans: &'a [Arc<OrphanedSession>]) -> ProofFuture<'a> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
+    /// For a gate that a reload has replaced or removed: ends its sessions that could write past the rules
+    /// of `others`, and returns their number. `latest` is its listener's gate of this moment, if there is one.
+    fn end_outdated_sessions(&self, _latest: Option<&dyn AnyGate>, _others: &[&dyn AnyGate]) -> usize {
+        0
+    }
+    /// Compares the rules with those of an earlier gate in advance. Its sessions ask for the result, and must not
+    /// stop their core to work it out.
+    fn prepare_for_sessions_of(&self, _earlier: &dyn AnyGate) {}
+    /// Tells a new gate where it finds the gates of the other listeners.
+    fn join(&self, _siblings: &Arc<SiblingGates>) {}
+    /// Ends the sessions that can't move to `latest`, because it leads to another server. Returns their number.
+    #[doc(hidden)]
+    fn end_stranded_sessions(&self, _latest: &dyn AnyGate) -> usize {
+        0
+    }
+    /// Whether a write may be under way that began under these rules, and the last `others` have stricter ones.
+    #[doc(hidden)]
+    fn has_overruled_work(&self) -> bool {
+        false
+    }
+    /// How many sessions have commands at the store that could write past the rules of the last `others`.
+    fn loose_sessions(&self) -> usize {
+        0
+    }
+}
+
+pub(super) type ProofFuture<'a> = Pin<Box<dyn Future<Output = Vec<proof::ProbeFinding>> + Send + 'a>>;
+
+/// One core's part of a listener of any protocol. It stays when the listener gets a new gate.
+pub trait CoreListener: Debug + Send {
+    /// See [`Protocol::serve`].
+    fn serve(
+        &self,
+        socket: TcpStream,
+        peer: SocketAddr,
+        idle: Arc<IdleFlag>,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send>>;
+    /// From now on requests begin under this gate. It must be of the same protocol.
+    fn replace(&self, gate: Arc<dyn AnyGate>);
+    /// See [`Protocol::sweep`].
+    fn sweep(&self);
+    /// See [`Protocol::reset`].
+    fn reset(&self);
+    /// See [`Protocol::end`].
+    fn end(&self);
+}

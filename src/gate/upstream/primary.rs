@@ -1,0 +1,271 @@
+//! Keeps a listener on its primary. A protocol's search asks the servers, and tells its [`SearchHandle`] what it has
+//! found. The guide moves the route, and reports each change to health, the log, the events and the metrics.
+
+mod known;
+mod shared;
+
+use std::any::Any;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::task::AbortHandle;
+
+use self::known::StoreIdentity;
+pub(super) use self::known::{KnownPrimaries, PrimaryRecord};
+use self::shared::SharedPrimaries;
+use super::own_login::OwnLoginStatus;
+use super::probe::UpstreamProbeError;
+use super::route::UpstreamRoute;
+use crate::config::{ListenerConfig, UpstreamConfig, UpstreamUrl};
+use crate::marks::ledger::{MetadataError, MetadataStore};
+use crate::observe::{Metrics, UpstreamChange, UpstreamState};
+
+/// Asks the servers of a listener for ever.
+pub type PrimarySearch = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// What is known about a listener's servers.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct UpstreamStatus {
+    pub(crate) state: UpstreamState,
+    /// The server that gets the connections.
+    pub(crate) server: Option<UpstreamUrl>,
+    /// What is wrong, and its cure. It has no part that changes by itself, because each change is logged.
+    pub(crate) error: Option<String>,
+}
+
+/// A search's handle on its listener.
+#[derive(Clone, Debug)]
+pub struct SearchHandle {
+    pub(crate) listener: Arc<ListenerConfig>,
+    pub(crate) route: Arc<UpstreamRoute>,
+    state: Arc<SearchState>,
+    /// Without them, nothing is reported.
+    metrics: Option<Arc<Metrics>>,
+}
+
+/// What outlasts a reload that keeps `upstream.url`.
+#[derive(Debug)]
+struct SearchState {
+    /// The latest finding, and the last server that was used.
+    latest: Mutex<(UpstreamStatus, Option<UpstreamUrl>)>,
+    /// What the search has learned about older and newer primaries, and [`KnownPrimaries::overruled`] when it began.
+    history: Mutex<Option<(Box<dyn Any + Send>, u64)>>,
+    /// Only a running gate's listener with several servers has it.
+    shared: Option<Arc<SharedPrimaries>>,
+}
+
+/// A listener's route, and the task that searches its primary. The task ends when this is dropped.
+#[derive(Debug)]
+pub(crate) struct PrimaryTracker {
+    search_handle: SearchHandle,
+    task: Option<AbortHandle>,
+    /// What is wrong with the gate's own login.
+    login_error: Mutex<Option<String>>,
+}
+
+impl PrimaryTracker {
+    /// Starts the search, if there is one. It takes the place of `before`, that of the listener's last gate.
+    pub(crate) fn start(
+        listener: &Arc<ListenerConfig>,
+        process: Option<(&Arc<Metrics>, &Arc<MetadataStore>)>,
+        before: Option<&PrimaryTracker>,
+        search: impl FnOnce(SearchHandle) -> Option<PrimarySearch>,
+    ) -> PrimaryTracker {
+        let (metrics, metadata_lists) = process.unzip();
+        before.inspect(|before| before.stop());
+        let (url, before) = (&listener.upstream.url, before.map(|before| &before.search_handle));
+        let (route, state) = match before.filter(|before| before.listener.upstream.url == *url) {
+            Some(same) => (Arc::clone(&same.route), Arc::clone(&same.state)),
+            None => (
+                UpstreamRoute::new(url, before.map(|before| &before.route)),
+                SearchState::new(listener, metadata_lists),
+            ),
+        };
+        let search_handle = SearchHandle {
+            listener: Arc::clone(listener),
+            route,
+            state,
+            metrics: metrics.cloned(),
+        };
+        let search = search(search_handle.clone()).zip(Handle::try_current().ok());
+        let exchange = search_handle
+            .state
+            .shared
+            .clone()
+            .map(SharedPrimaries::keep_syncing);
+        let task = search.map(|(search, runtime)| match exchange {
+            Some(exchange) => runtime
+                .spawn(async { tokio::join!(exchange, search) })
+                .abort_handle(),
+            None => runtime.spawn(search).abort_handle(),
+        });
+        PrimaryTracker {
+            search_handle,
+            task,
+            login_error: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn route(&self) -> &Arc<UpstreamRoute> {
+        &self.search_handle.route
+    }
+
+    /// The latest finding. `None` if the gate doesn't ask its servers.
+    pub(crate) fn status(&self) -> Option<UpstreamStatus> {
+        self.task.as_ref()?;
+        let latest = self.search_handle.state.latest.lock().0.clone();
+        let errors = latest.error.into_iter().chain(self.login_error.lock().clone());
+        Some(UpstreamStatus::of(latest.state, latest.server.as_ref(), errors))
+    }
+
+    pub(crate) fn record_login(&self, found: &OwnLoginStatus) {
+        if *found != OwnLoginStatus::Unknown {
+            *self.login_error.lock() = found.error().map(str::to_owned);
+        }
+    }
+
+    /// The one server that the backend has, or its primary. It waits for a search that has just begun.
+    ///
+    /// # Errors
+    /// There is no primary.
+    pub(crate) async fn primary(&self) -> Result<UpstreamConfig, UpstreamProbeError> {
+        let (upstream, began) = (&self.search_handle.listener.upstream, Instant::now());
+        loop {
+            let status = self.search_handle.state.latest.lock().0.clone();
+            if let Some(server) = &status.server {
+                return Ok(upstream.at(server));
+            }
+            // Sentinels are asked first, and then the server that they name.
+            if status.state != UpstreamState::Searching || began.elapsed() > 3 * upstream.connect_timeout {
+                let problem = status
+                    .error
+                    .unwrap_or_else(|| "no server has answered yet".into())
+                    .into();
+                return Err(UpstreamProbeError { problem, advice: "" });
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    /// Drops what all gates know about older and newer primaries. It blocks the thread. `None` for a single server.
+    pub(crate) fn forget_primaries(&self) -> Option<Result<(), MetadataError>> {
+        Some(self.search_handle.state.shared.as_ref()?.forget())
+    }
+
+    fn stop(&self) {
+        self.task.iter().for_each(AbortHandle::abort);
+    }
+}
+
+impl Drop for PrimaryTracker {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+impl SearchState {
+    fn new(listener: &ListenerConfig, metadata_lists: Option<&Arc<MetadataStore>>) -> Arc<SearchState> {
+        let (url, subject) = (&listener.upstream.url, StoreIdentity::of(listener));
+        let first = match url.has_several_servers() {
+            true => UpstreamStatus::of(UpstreamState::Searching, None, []),
+            false => UpstreamStatus::of(UpstreamState::Unknown, Some(url), []),
+        };
+        Arc::new(SearchState {
+            latest: Mutex::new((first, None)),
+            history: Mutex::default(),
+            shared: metadata_lists
+                .zip(subject)
+                .map(|(metadata_lists, subject)| SharedPrimaries::new(Arc::clone(metadata_lists), subject)),
+        })
+    }
+}
+
+impl UpstreamStatus {
+    pub(crate) fn of(
+        state: UpstreamState,
+        server: Option<&UpstreamUrl>,
+        errors: impl IntoIterator<Item = String>,
+    ) -> UpstreamStatus {
+        let error = errors.into_iter().collect::<Vec<_>>().join(". ");
+        UpstreamStatus {
+            state,
+            server: server.cloned(),
+            error: Some(error).filter(|error| !error.is_empty()),
+        }
+    }
+
+    /// No server may be used.
+    pub(crate) fn no_primary(errors: impl IntoIterator<Item = String>) -> UpstreamStatus {
+        UpstreamStatus::of(UpstreamState::NoPrimary, None, errors)
+    }
+}
+
+impl SearchHandle {
+    /// Lets `decide` use what this search has learned, also before a reload, and what all gates know. Only answers to
+    /// questions after the given moment are surely newer than that. `None` until the memo has been read.
+    pub(crate) fn with_history<M: Any + Default + Send, T>(
+        &self,
+        decide: impl FnOnce(&mut M, &mut KnownPrimaries, Instant) -> T,
+    ) -> Option<T> {
+        let decide = |known: &mut KnownPrimaries, since| {
+            let mut history = self.state.history.lock();
+            history.take_if(|(_, overruled)| *overruled != known.overruled);
+            let (history, _) = history.get_or_insert_with(|| (Box::new(M::default()), known.overruled));
+            decide(
+                history.downcast_mut().expect("a listener keeps its protocol"),
+                known,
+                since,
+            )
+        };
+        let Some(shared) = &self.state.shared else {
+            return Some(decide(&mut KnownPrimaries::default(), Instant::now()));
+        };
+        let decision = shared.with(decide);
+        if decision.is_none() && shared.error().is_some() {
+            self.report(UpstreamStatus::no_primary([]));
+        }
+        decision
+    }
+
+    /// The server in use, or else the one that was left last.
+    pub(crate) fn last_used(&self) -> Option<UpstreamUrl> {
+        self.state.latest.lock().1.clone()
+    }
+
+    /// Acts on a finding, if it is new.
+    pub(crate) fn report(&self, status: UpstreamStatus) {
+        let metadata_error = self.state.shared.as_ref().and_then(|shared| shared.error());
+        let status = UpstreamStatus::of(
+            status.state,
+            status.server.as_ref(),
+            status.error.into_iter().chain(metadata_error),
+        );
+        let (latest, last_used) = &mut *self.state.latest.lock();
+        if *latest == status {
+            return;
+        }
+        let closed = match self.route.follows_primary() {
+            true => self.route.switch_to(status.server.as_ref()),
+            false => 0,
+        };
+        let before = last_used
+            .clone()
+            .filter(|last| status.server.as_ref() != Some(last));
+        if let Some(metrics) = &self.metrics {
+            let change = UpstreamChange {
+                listener: self.listener.name.to_string(),
+                state: status.state,
+                server: status.server.as_ref().map(UpstreamUrl::to_string),
+                before: before.as_ref().map(UpstreamUrl::to_string),
+                closed,
+                error: status.error.clone(),
+            };
+            metrics.upstream_changed(change, latest.state);
+        }
+        *last_used = status.server.clone().or(last_used.take());
+        *latest = status;
+    }
+}

@@ -1,0 +1,119 @@
+//! Exchanges what a search knows about primaries with the memo, and so with other gates and later runs.
+//!
+//! A search waits only for the first reading. After that it follows a failover also while the memo can't be saved.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::known::{KnownPrimaries, PrimariesEntry, StoreIdentity};
+use crate::marks::ledger::{MetadataError, MetadataList, MetadataStore};
+
+/// One listener's copy of the memo.
+#[derive(Debug)]
+pub(super) struct SharedPrimaries {
+    metadata_lists: Arc<MetadataStore>,
+    store: StoreIdentity,
+    state: Mutex<SharedPrimariesState>,
+    has_changes: Notify,
+}
+
+#[derive(Debug, Default)]
+struct SharedPrimariesState {
+    /// What the memo says, and since when this gate knows that.
+    stored: Option<(KnownPrimaries, Instant)>,
+    /// What the search has made of it, if that is more. It is dropped if another gate changes the memo first.
+    unsaved: Option<KnownPrimaries>,
+    error: Option<String>,
+}
+
+impl SharedPrimaries {
+    pub(super) fn new(metadata_lists: Arc<MetadataStore>, store: StoreIdentity) -> Arc<SharedPrimaries> {
+        let shared = SharedPrimaries {
+            metadata_lists,
+            store,
+            state: Mutex::default(),
+            has_changes: Notify::new(),
+        };
+        shared.load_latest();
+        Arc::new(shared)
+    }
+
+    /// Lets `decide` use and change what is known. It also gets the moment since which the memo has not changed.
+    /// `None` before the first reading.
+    pub(super) fn with<T>(&self, decide: impl FnOnce(&mut KnownPrimaries, Instant) -> T) -> Option<T> {
+        let state = &mut *self.state.lock();
+        let (stored, since) = state.stored.as_ref()?;
+        let before = state.unsaved.as_ref().unwrap_or(stored);
+        let mut known = before.clone();
+        let decision = decide(&mut known, *since);
+        if known != *before {
+            state.unsaved = Some(known);
+            self.has_changes.notify_one();
+        }
+        Some(decision)
+    }
+
+    /// Why the memo has not been read yet, or lacks what this gate knows.
+    pub(super) fn error(&self) -> Option<String> {
+        self.state.lock().error.clone()
+    }
+
+    /// Drops what is known, for all gates. It blocks the thread.
+    pub(super) fn forget(&self) -> Result<(), MetadataError> {
+        self.metadata_lists
+            .change(MetadataList::Primaries, |entries| self.store.forget(entries))?;
+        self.load_latest();
+        Ok(())
+    }
+
+    /// Saves this gate's news at once, and reads those of the others, for ever.
+    pub(super) async fn keep_syncing(self: Arc<Self>) {
+        loop {
+            let shared = Arc::clone(&self);
+            let _ends_with_the_process = tokio::task::spawn_blocking(move || shared.sync()).await;
+            let _no_change = tokio::time::timeout(PERIOD, self.has_changes.notified()).await;
+        }
+    }
+
+    fn sync(&self) {
+        let outcome = self.metadata_lists.change(MetadataList::Primaries, |entries| {
+            let state = self.state.lock();
+            if let Some(((stored, _), unsaved)) = state.stored.as_ref().zip(state.unsaved.as_ref())
+                && self.store.known(entries) == *stored
+            {
+                self.store.record(entries, unsaved.clone());
+            }
+        });
+        self.load_latest();
+        let mut state = self.state.lock();
+        state.error = match outcome {
+            Err(error) if state.stored.is_none() => Some(format!(
+                "the gate can't read which primary is the newest, so it uses none: {error}"
+            )),
+            Err(error) if state.unsaved.is_some() => Some(format!(
+                "the newest primary is not saved yet, so a gate that starts now could use an older one: {error}"
+            )),
+            Ok(_) | Err(_) => None,
+        };
+    }
+
+    fn load_latest(&self) {
+        let mut state = self.state.lock();
+        let Some(entries) = self
+            .metadata_lists
+            .latest::<PrimariesEntry>(MetadataList::Primaries)
+        else {
+            return;
+        };
+        let known = self.store.known(&entries);
+        state.unsaved.take_if(|unsaved| *unsaved == known);
+        if state.stored.as_ref().is_none_or(|(stored, _)| *stored != known) {
+            (state.stored, state.unsaved) = (Some((known, Instant::now())), None);
+        }
+    }
+}
+
+const PERIOD: Duration = Duration::from_millis(500);

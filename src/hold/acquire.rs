@@ -1,0 +1,261 @@
+//! Takes a lock, and gives locks back.
+
+use std::future::pending;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::prepared_locks::PreparedLock;
+use super::say::say;
+use super::signals::SignalStream;
+use super::{BUSY, HoldError, HoldOptions, LockSpec, RETRY, SILENT_MAX, holder_text};
+use crate::locks::{
+    AcquireProgress, BoxFuture, Grant, Lock, LockContender, LockError, LockHolder, LockStatus, LockToken,
+    WaitReason,
+};
+
+/// Why `hold` has not got a lock.
+pub(super) enum AcquireError {
+    /// The service has just shown another holder.
+    Busy,
+    /// The time of `--wait` is over, and this was in the way last.
+    TimedOut(WaitReason),
+    Failed(HoldError),
+}
+
+/// Takes a lock, unless another process has it for too long. `--wait` counts from `waits_since`.
+pub(super) async fn acquire(
+    prepared: &mut PreparedLock,
+    options: &HoldOptions,
+    waits_since: Instant,
+    signals: &mut SignalStream,
+) -> Result<Grant, AcquireError> {
+    let reports_wait = !options.once && options.parties.is_none() && !prepared.is_command();
+    let PreparedLock {
+        lock, shown, spec, ..
+    } = prepared;
+    let wait = !options.once;
+    let began = Instant::now();
+    let progress = AcquireProgress::default();
+    let acquiring = async {
+        let mut holder_known_at = None;
+        loop {
+            let taken = lock.acquire_with_progress(wait, &progress).await;
+            if progress.wait_reason() == WaitReason::Holder {
+                holder_known_at = Some(Instant::now());
+            }
+            match taken {
+                // The service may have got its new certificates a moment before this machine.
+                Err(LockError::Refused(reason))
+                    if wait && holder_known_at.is_some_and(|at| at.elapsed() < CERT_RENEWAL_MAX) =>
+                {
+                    say!("the service of {shown} refuses now; trying again: {reason}");
+                    progress.record(WaitReason::Error(LockError::Refused(reason)));
+                    sleep(RETRY).await;
+                }
+                Err(LockError::Away(reason) | LockError::Lost(reason)) if wait => {
+                    match options.locks.len() {
+                        1 => say!("the lock service doesn't answer; trying again: {reason}"),
+                        _ => say!("the service of {shown} doesn't answer; trying again: {reason}"),
+                    }
+                    progress.record(WaitReason::Error(LockError::Away(reason)));
+                    sleep(RETRY).await;
+                }
+                // The service may be electing a leader. Else all machines would skip this run of a job.
+                Err(LockError::Away(_) | LockError::Lost(_)) if began.elapsed() < RETRY_FOR => {
+                    sleep(RETRY / 4).await
+                }
+                taken => return taken,
+            }
+        }
+    };
+    let left = options
+        .wait
+        .unwrap_or(Duration::MAX)
+        .saturating_sub(waits_since.elapsed());
+    let over = async {
+        sleep(left).await;
+        if options.parties.is_none() {
+            // The next answer may give the lock, or show its holder.
+            let _or_stuck = timeout(RESPONSE_MAX, progress.until_blocked()).await;
+        }
+    };
+    // If the call is dropped, `give_up` returns what it has got.
+    tokio::select! {
+        taken = acquiring => match taken {
+            Ok(taken) => taken.ok_or(AcquireError::Busy),
+            Err(error) => Err(AcquireError::Failed(HoldError::failed(format!("{shown} can't be taken: {error}")))),
+        },
+        () = over => Err(match progress.wait_reason() {
+            WaitReason::Holder if progress.age() < FRESH_MAX => AcquireError::Busy,
+            reason => AcquireError::TimedOut(reason),
+        }),
+        never = report_wait(spec, shown, options, &progress), if reports_wait => never,
+        signal = signals.next_terminating() => {
+            Err(AcquireError::Failed(HoldError::by_signal(signal, &format!("while hold waited for {shown}"))))
+        }
+    }
+}
+
+/// Names the holder once, if the wait is not over in a moment. It never returns.
+async fn report_wait<T>(
+    spec: &LockSpec,
+    shown: &str,
+    options: &HoldOptions,
+    progress: &AcquireProgress,
+) -> T {
+    sleep(SILENT_MAX).await;
+    progress.until_holder_seen().await;
+    // The first client is busy with the wait.
+    let holder = match spec.open_named(options) {
+        Ok(mut second) => read_holder(&mut *second.lock, RESPONSE_MAX).await,
+        Err(_) => None,
+    };
+    let token = holder.as_ref().and_then(|holder| holder.token);
+    say!("waiting, because {}", busy_text(shown, token, holder));
+    pending().await
+}
+
+/// The holder is only for a message.
+async fn read_holder(lock: &mut dyn LockContender, limit: Duration) -> Option<LockHolder> {
+    timeout(limit, LockStatus::read(lock)).await.ok()?.ok()?.holder
+}
+
+fn busy_text(shown: &str, token: Option<LockToken>, holder: Option<LockHolder>) -> String {
+    let holder = holder.filter(|holder| holder.token == token);
+    let who = holder
+        .and_then(|holder| holder_text(&holder))
+        .map(|who| format!(" ({who})"));
+    let token = token.map(|token| format!("; its token is {token}"));
+    format!(
+        "another process has {shown}{}{}",
+        who.unwrap_or_default(),
+        token.unwrap_or_default()
+    )
+}
+
+/// Gives back the locks that were taken, and the place in the queue of the last one. Other holders would wait
+/// behind them.
+pub(super) async fn give_up(asked: &mut [PreparedLock]) {
+    let Some((last, taken)) = asked.split_last_mut() else {
+        return;
+    };
+    let _best_effort = tokio::join!(
+        release_all(taken, |_| false),
+        within(RESPONSE_MAX, last.lock.release())
+    );
+}
+
+impl AcquireError {
+    /// Users ignore the exit code for a busy lock, so it needs the service's word that another process has it.
+    pub(super) async fn explain(self, prepared: &mut PreparedLock, options: &HoldOptions) -> HoldError {
+        let PreparedLock { lock, shown, .. } = prepared;
+        let began = Instant::now();
+        let holder = match self {
+            AcquireError::Failed(error) => return error,
+            AcquireError::Busy if options.skips_if_busy => Ok(None),
+            _ if options.parties.is_some() => {
+                return HoldError::new(BUSY, "not all parties have reached the barrier");
+            }
+            // The number is only for the message.
+            AcquireError::Busy => Ok(within(RESPONSE_MAX, lock.holder()).await.unwrap_or(None)),
+            // A waiter that has heard of no change may have lost the service.
+            AcquireError::TimedOut(WaitReason::Holder) => within(RESPONSE_MAX, lock.holder())
+                .await
+                .map_err(WaitReason::Error),
+            // A service that takes no writes may still show a holder.
+            AcquireError::TimedOut(cause @ (WaitReason::NoResponse | WaitReason::Error(_)))
+                if lock.is_holder_proof() =>
+            {
+                match within(RESPONSE_MAX, Box::pin(other_holder(&mut **lock))).await {
+                    Ok(Some(token)) => Ok(Some(token)),
+                    Err(error) if cause == WaitReason::NoResponse => Err(WaitReason::Error(error)),
+                    Ok(None) | Err(_) => Err(cause),
+                }
+            }
+            AcquireError::TimedOut(cause) => Err(cause),
+        };
+        match holder {
+            Ok(_) if options.skips_if_busy => HoldError {
+                is_skip: true,
+                ..HoldError::new(BUSY, busy_text(shown, None, None))
+            },
+            Ok(token) => {
+                let holder = read_holder(&mut **lock, RESPONSE_MAX.saturating_sub(began.elapsed())).await;
+                HoldError::new(BUSY, busy_text(shown, token, holder))
+            }
+            Err(cause) => HoldError::failed(format!("{shown} can't be taken: {cause}")),
+        }
+    }
+}
+
+/// A request that seemed to fail may have taken the lock. So only after a release is the holder another process.
+async fn other_holder(lock: &mut dyn Lock) -> Result<Option<LockToken>, LockError> {
+    lock.release().await?;
+    lock.holder().await
+}
+
+/// Releases the locks at the same time, so that a silent service delays no other. A lock for whose index
+/// `is_lost` is true gets one try and no message. Returns whether all are released.
+pub(super) async fn release_all(locks: &mut [PreparedLock], is_lost: impl Fn(usize) -> bool) -> bool {
+    let releases = locks.iter_mut().enumerate().map(|(at, prepared)| {
+        let is_lost = is_lost(at);
+        async move {
+            let retry_for = if is_lost { Duration::ZERO } else { RETRY_FOR };
+            let released = within(RELEASE_MAX, Box::pin(release(&mut *prepared.lock, retry_for))).await;
+            if let (Err(error), false) = (&released, is_lost) {
+                say!(
+                    "{} can't be released, and ends with its ttl: {error}",
+                    prepared.shown
+                );
+            }
+            released.is_ok()
+        }
+    });
+    !join_all(releases).await.contains(&false)
+}
+
+/// Releases the lock. It tries again for a while, because the service may be electing a leader.
+async fn release(lock: &mut dyn Lock, retry_for: Duration) -> Result<(), LockError> {
+    let began = Instant::now();
+    loop {
+        match lock.release().await {
+            Err(LockError::Away(_)) if began.elapsed() < retry_for => sleep(RETRY / 4).await,
+            released => return released,
+        }
+    }
+}
+
+/// Limits the time of a call to the lock service.
+async fn within<T>(limit: Duration, call: BoxFuture<'_, T>) -> Result<T, LockError> {
+    timeout(limit, call)
+        .await
+        .unwrap_or_else(|_late| Err(LockError::Away("no answer".into())))
+}
+
+/// Waits until the other parties of a barrier have ended too.
+pub(super) async fn wait_for_others(
+    lock: &mut dyn Lock,
+    signals: &mut SignalStream,
+) -> Result<(), HoldError> {
+    let all_released = async {
+        while let Err(error @ LockError::Away(_)) = lock.released_by_all().await {
+            say!("the other parties may still run; asking again: {error}");
+            sleep(RETRY).await;
+        }
+    };
+    tokio::select! {
+        () = all_released => Ok(()),
+        signal = signals.next_terminating() => Err(HoldError::by_signal(signal, "while hold waited for the other parties")),
+    }
+}
+
+/// For so long after a wait behind a holder, a refusal may pass.
+const CERT_RENEWAL_MAX: Duration = Duration::from_secs(60);
+const RETRY_FOR: Duration = Duration::from_secs(3);
+/// A release may need a new connection with TLS and a login: four round trips, of a second each if it is far.
+const RELEASE_MAX: Duration = Duration::from_secs(6);
+const RESPONSE_MAX: Duration = Duration::from_secs(3);
+/// For so long, an answer that has shown a holder needs no second question.
+const FRESH_MAX: Duration = Duration::from_secs(2);

@@ -1,0 +1,96 @@
+//! After the job: gets the answers that the verdict needs from the gates, and turns it into an exit code.
+
+use std::time::Duration;
+
+use futures_util::future::select_ok;
+use tokio::time::timeout;
+
+use super::say::say;
+use super::verdict::{JobRequestTarget, JobReview, JobVerdict};
+use super::via::{GateOutage, LocalPorts, ReportQuery};
+use super::{HoldError, HoldPlan, LOST, strict};
+use crate::endpoint::Endpoint;
+
+/// `outcome` has the command's own exit code, if it has run to its end.
+pub(super) async fn judge(
+    outcome: Result<u8, HoldError>,
+    ports: &LocalPorts,
+    plan: &HoldPlan<'_>,
+) -> Result<u8, HoldError> {
+    let code = outcome?;
+    let mut review = ports.review();
+    for route in &plan.skippable {
+        review.allow_unused(*route);
+    }
+    for warning in review.warnings(code == 0) {
+        say!("{warning}");
+    }
+    if let Some(why) = plan
+        .catcher
+        .as_ref()
+        .and_then(|catcher| catcher.refused_connection())
+    {
+        review.record_refused_connection(why);
+    }
+    // A write stays missing if no gate can tell in time.
+    let _late = timeout(SEARCH_MAX, run_queries(&mut review, plan)).await;
+    if code != 0 {
+        // A job that has failed for its own reasons has said so itself.
+        return match review.cause_of_failure() {
+            Some(cause) => Err(HoldError::new(
+                code,
+                format!("the command has exited with {code}, and {cause}"),
+            )),
+            None => Ok(code),
+        };
+    }
+    if review.verdict() == JobVerdict::Shown {
+        strict::after_job(&mut review, plan).await;
+    }
+    match review.verdict().objection(plan.options.strict) {
+        Some(cause) => Err(HoldError::new(
+            LOST,
+            format!("the command has reported success, but {cause}"),
+        )),
+        None => {
+            for write in review.unrepeated() {
+                say!("warning: a write may be missing, and only --exact makes that an error: {write}");
+            }
+            for write in review.assumptions() {
+                say!("warning: a write may be missing: {write}");
+            }
+            Ok(0)
+        }
+    }
+}
+
+async fn run_queries(review: &mut JobReview, plan: &HoldPlan<'_>) {
+    let gates: Vec<_> = plan.gates().map(|(_, gate)| gate.for_each_host()).collect();
+    let outage = GateOutage::default();
+    while let Some((route, target)) = review.query() {
+        let resources = resources_of(target, &gates[route], &outage).await;
+        review.record_resources(route, resources);
+    }
+}
+
+/// Empty if no gate answers.
+async fn resources_of(target: &JobRequestTarget, gates: &[Endpoint], outage: &GateOutage) -> Vec<String> {
+    loop {
+        let queries = gates
+            .iter()
+            .map(|gate| Box::pin(ReportQuery::of(target).send(gate)));
+        match select_ok(queries).await {
+            Ok((report, _)) => {
+                return report
+                    .resources
+                    .into_iter()
+                    .map(|resource| resource.name)
+                    .collect();
+            }
+            Err(why) if why.is_retryable() && outage.wait().await => {}
+            Err(_) => return Vec::new(),
+        }
+    }
+}
+
+const SEARCH_MAX: Duration = Duration::from_secs(10);

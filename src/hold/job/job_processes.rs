@@ -1,0 +1,247 @@
+//! Which processes belong to the job, and how a signal reaches each of them once.
+//!
+//! `timeout` and shells with job control put their processes into other groups, but these belong to the job too.
+//! Daemons, which have left the session, don't. Only a lost lock ends them as well. But a process in another session
+//! whose parent still runs is a worker, as under `su -c`. It dies with `hold`. If a signal comes, it gets that signal,
+//! and is waited for from then on.
+
+use std::collections::{HashMap, HashSet};
+use std::time::{Duration, Instant};
+
+use rustix::io::Errno;
+use rustix::process::{Pid, test_kill_process};
+
+use crate::hold::processes::{self, ProcessInfo, own_group, own_session};
+use crate::hold::signals::JobSignal;
+
+pub(super) struct JobProcesses {
+    /// The process of the command itself.
+    command: i32,
+    /// The process group of the command.
+    group: i32,
+    /// Otherwise the group is that of `hold` and its caller, and is never signalled as a whole.
+    has_own_group: bool,
+    /// The sessions whose processes belong to the job.
+    sessions: HashSet<i32>,
+    /// The sessions of workers, and when each was last seen as one.
+    workers: HashMap<i32, Instant>,
+    includes_daemons: bool,
+    /// Processes that get a signal when the leader of their group has ended. Until then the leader alone has
+    /// got it: `timeout`, for example, passes signals on to its group itself.
+    deferred_signals: Vec<(i32, i32)>,
+}
+
+pub(super) struct ProcessScan {
+    pub(super) running: Vec<ProcessInfo>,
+    /// They don't belong to the job yet.
+    pub(super) workers: Vec<ProcessInfo>,
+}
+
+impl JobProcesses {
+    pub(super) fn new(command: i32, has_own_group: bool) -> JobProcesses {
+        JobProcesses {
+            command,
+            group: if has_own_group { command } else { own_group() },
+            has_own_group,
+            sessions: HashSet::from([own_session()]),
+            workers: HashMap::new(),
+            includes_daemons: false,
+            deferred_signals: Vec::new(),
+        }
+    }
+
+    pub(super) fn command(&self) -> i32 {
+        self.command
+    }
+
+    /// Lists the processes, and notes the workers among them.
+    pub(super) fn scan(&mut self) -> ProcessScan {
+        let all = processes::descendants();
+        let workers = self.sessions_of_workers(&all);
+        let now = Instant::now();
+        self.workers.retain(|_, seen| now - *seen < WORKER_MEMORY);
+        self.workers.extend(workers.iter().map(|session| (*session, now)));
+        let (running, mut others): (Vec<_>, Vec<_>) = all.into_iter().partition(|process| self.has(process));
+        others.retain(|process| workers.contains(&process.session));
+        ProcessScan {
+            running,
+            workers: others,
+        }
+    }
+
+    fn running(&self) -> Vec<ProcessInfo> {
+        self.of_job(processes::descendants())
+    }
+
+    pub(super) fn daemon(&self) -> Option<i32> {
+        let mut all = processes::descendants().into_iter();
+        Some(all.find(|process| !self.sessions.contains(&process.session))?.id)
+    }
+
+    pub(super) fn include_daemons(&mut self) {
+        self.includes_daemons = true;
+    }
+
+    pub(super) fn signal_command(&self, signal: JobSignal) {
+        let has_got_it = |command: &ProcessInfo| signal.has_reached_group && command.group == own_group();
+        if processes::find(self.command).is_some_and(|command| !has_got_it(&command)) {
+            send(self.command, signal.number);
+        }
+    }
+
+    /// Signals the processes that the job has at this moment. Those that it starts later may be its way to clean up.
+    pub(super) fn signal_all(&mut self, signal: JobSignal) {
+        let all = match signal.number {
+            libc::SIGKILL => processes::descendants(),
+            _ => processes::descendants_without_inner_jobs(),
+        };
+        if signal.may_terminate() {
+            self.adopt(&all);
+        }
+        let running = self.of_job(all);
+        let (own, others): (Vec<&ProcessInfo>, _) =
+            running.iter().partition(|process| process.group == self.group);
+        if self.has_own_group && !own.is_empty() {
+            // This also reaches a process that is being started.
+            send(-self.group, signal.number);
+        } else if !signal.has_reached_group {
+            for process in own {
+                send(process.id, signal.number);
+            }
+        }
+        for process in others {
+            match signal.asks_to_end() && has_running_leader(process, &running) {
+                true => self.deferred_signals.push((process.id, signal.number)),
+                false => send(process.id, signal.number),
+            }
+        }
+    }
+
+    /// Kills the job, but sends only TERM to the parents of processes that `hold` may not signal. sudo passes that on, and
+    /// KILL would leave its command running. Does nothing and returns false if there is no such parent.
+    pub(super) fn kill_through_parents(&self) -> bool {
+        let running = self.running();
+        let (own, foreign): (Vec<&ProcessInfo>, Vec<_>) =
+            running.iter().partition(|process| may_signal(process.id));
+        let is_parent = |process: &ProcessInfo| foreign.iter().any(|other| other.parent == process.id);
+        if !own.iter().any(|process| is_parent(process)) {
+            return false;
+        }
+        for process in own {
+            send(
+                process.id,
+                if is_parent(process) {
+                    libc::SIGTERM
+                } else {
+                    libc::SIGKILL
+                },
+            );
+        }
+        true
+    }
+
+    /// Sends the signals that were held back, where the leader of the group has ended.
+    pub(super) fn send_deferred(&mut self, running: &[ProcessInfo]) {
+        // The list may lack a process whose parent has just ended, so each one is looked up.
+        self.deferred_signals
+            .retain(|&(id, signal)| match processes::find(id) {
+                Some(process) if has_running_leader(&process, running) => true,
+                Some(_) => {
+                    send(id, signal);
+                    false
+                }
+                None => false,
+            });
+    }
+
+    /// Stops all processes, also those that don't obey the signal.
+    pub(super) fn stop(&mut self, signal: JobSignal) {
+        self.signal_all(signal);
+        // An editor, for example, restores the terminal before it stops itself.
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        while Instant::now() < deadline && !self.running().iter().all(|process| process.is_stopped) {
+            std::thread::sleep(STOP_POLL_INTERVAL);
+        }
+        stop_all();
+    }
+
+    /// A signal may end a parent. Its worker in another session would look like a daemon after that.
+    pub(super) fn adopt_workers(&mut self) {
+        self.adopt(&processes::descendants_without_inner_jobs());
+    }
+
+    fn adopt(&mut self, all: &[ProcessInfo]) {
+        let mut new = self.sessions_of_workers(all);
+        new.extend(self.workers.drain().map(|(session, _)| session));
+        self.sessions.extend(new);
+    }
+
+    fn sessions_of_workers(&self, all: &[ProcessInfo]) -> HashSet<i32> {
+        let mut members = HashSet::new();
+        let mut sessions = HashSet::new();
+        for process in all {
+            let is_known = self.sessions.contains(&process.session);
+            if is_known || process.id == self.command || members.contains(&process.parent) {
+                members.insert(process.id);
+                sessions.extend((!is_known).then_some(process.session));
+            }
+        }
+        sessions
+    }
+
+    fn of_job(&self, mut running: Vec<ProcessInfo>) -> Vec<ProcessInfo> {
+        running.retain(|process| self.has(process));
+        running
+    }
+
+    fn has(&self, process: &ProcessInfo) -> bool {
+        self.includes_daemons || self.sessions.contains(&process.session)
+    }
+}
+
+pub(super) fn resume() {
+    for process in processes::descendants() {
+        send(process.id, libc::SIGCONT);
+    }
+}
+
+/// Sends STOP to all processes below this one, also to those that are started meanwhile.
+fn stop_all() {
+    let mut signalled = HashSet::new();
+    loop {
+        let mut new = processes::descendants();
+        new.retain(|process| signalled.insert(process.id));
+        if new.is_empty() {
+            return;
+        }
+        for process in new {
+            send(process.id, libc::SIGSTOP);
+        }
+    }
+}
+
+/// Sends a signal to a process, or to the group `-id`. This uses libc, because rustix sends no real-time signals.
+fn send(id: i32, signal: i32) {
+    // SAFETY: no memory is involved. The process ran a moment ago, and the kernel does not reuse its id so soon.
+    unsafe {
+        libc::kill(id, signal);
+        if matches!(signal, libc::SIGTERM | libc::SIGHUP) {
+            // A stopped process would get the signal only when it goes on.
+            libc::kill(id, libc::SIGCONT);
+        }
+    }
+}
+
+fn may_signal(id: i32) -> bool {
+    Pid::from_raw(id).is_none_or(|id| test_kill_process(id) != Err(Errno::PERM))
+}
+
+/// Whether another running process leads the group of this one.
+fn has_running_leader(process: &ProcessInfo, running: &[ProcessInfo]) -> bool {
+    process.group != process.id && running.iter().any(|other| other.id == process.group)
+}
+
+/// Ctrl-C reaches a worker's parent directly, which may end before `hold` has read the signal.
+const WORKER_MEMORY: Duration = Duration::from_millis(500);
+const STOP_TIMEOUT: Duration = Duration::from_millis(200);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);

@@ -1,0 +1,143 @@
+//! Renews each lock from the moment at which it is taken: while `hold` waits for the next one, while the command
+//! runs, and for the time of `--at-least` after it.
+
+use std::cell::Cell;
+use std::future::pending;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{sleep, timeout};
+
+use super::prepared_locks::PreparedLock;
+use super::say::say;
+use super::signals::SignalStream;
+use crate::base::Moment;
+use crate::base::clock::boot_now;
+use crate::locks::{Lease, LeaseAction, LockContender, LockError};
+
+/// Keeps the locks that were taken. They are renewed only while one of its functions is awaited.
+#[derive(Default)]
+pub(super) struct LockRenewals<'a> {
+    /// One future for each lock and for the whole time, so that no renewal is dropped in the middle.
+    renewing: FuturesUnordered<LocalBoxFuture<'a, LostLock>>,
+    leases: Vec<SharedLease>,
+}
+
+/// It outlives its [`LockRenewals`].
+pub(super) type SharedLease = Rc<Cell<Lease>>;
+
+/// A lock can't be kept.
+#[derive(Debug, thiserror::Error)]
+#[error("{shown} is lost: {why}")]
+pub(super) struct LostLock {
+    /// The lock's place in the order.
+    pub(super) index: usize,
+    shown: String,
+    why: LockError,
+    /// When all of the job must have ended.
+    pub(super) kill_at: Moment,
+}
+
+impl<'a> LockRenewals<'a> {
+    pub(super) fn add(&mut self, prepared: &'a mut PreparedLock, lease: &SharedLease) {
+        let index = self.leases.len();
+        let lease = Rc::clone(lease);
+        self.leases.push(Rc::clone(&lease));
+        self.renewing.push(Box::pin(async move {
+            let why = renew(&mut *prepared.lock, &lease).await;
+            let kill_at = match why {
+                // Another process may have the lock already.
+                LockError::Lost(_) => boot_now(),
+                LockError::Away(_) | LockError::Refused(_) => lease.get().kill_at(),
+            };
+            let shown = prepared.shown.clone();
+            LostLock {
+                index,
+                shown,
+                why,
+                kill_at,
+            }
+        }));
+    }
+
+    /// Renews the locks until that fails for too long for one of them. When it returns, the command has to end.
+    /// It may be dropped and called again.
+    pub(super) async fn loss(&mut self) -> LostLock {
+        let Some(loss) = self.renewing.next().await else {
+            return pending().await;
+        };
+        // After a pause of this process, the lease of another lock may end sooner.
+        let ends = self.leases.iter().map(|lease| lease.get().kill_at());
+        LostLock {
+            kill_at: ends.fold(loss.kill_at, Moment::min),
+            ..loss
+        }
+    }
+
+    /// Renews the locks during a step that a lost lock doesn't stop.
+    pub(super) async fn during<T>(&mut self, step: impl Future<Output = T>) -> T {
+        let mut step = pin!(step);
+        loop {
+            tokio::select! {
+                biased;
+                done = &mut step => return done,
+                _found_again_later = self.loss() => {}
+            }
+        }
+    }
+
+    /// Keeps the locks after the command has ended. A signal or a lost lock cuts that short.
+    pub(super) async fn renew_until(&mut self, end: Moment, signals: &mut SignalStream) {
+        let waiting = async {
+            while boot_now() < end {
+                sleep(end.since(boot_now()).min(POLL_INTERVAL)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = waiting => {}
+            _ = signals.next_terminating() => say!("the command has ended; a signal ends the time of --at-least"),
+            LostLock { shown, why, .. } = self.loss() => {
+                say!("warning: the command has ended, but {shown} is lost before --at-least is over: {why}");
+            }
+        }
+    }
+}
+
+async fn renew(lock: &mut dyn LockContender, shared: &Cell<Lease>) -> LockError {
+    let mut lease = shared.get();
+    let late = LockError::Away(lease.timeout_message().into());
+    let mut error = None;
+    loop {
+        if lock.is_cut() {
+            return LockError::Lost("the connection that holds it has ended".into());
+        }
+        match lease.next(boot_now()) {
+            // The runtime's clock stops while the machine is suspended. After a long sleep the lease could be
+            // over.
+            LeaseAction::Wait(wait) => drop(timeout(wait.min(POLL_INTERVAL), lock.until_cut()).await),
+            LeaseAction::Renew => match timeout(lease.renewal_timeout(boot_now()), lock.keep()).await {
+                Ok(Ok(asked_at)) => {
+                    lease.record_renewal(asked_at, boot_now());
+                    shared.set(lease);
+                    error = None;
+                }
+                Ok(Err(lost @ LockError::Lost(_))) => return lost,
+                Ok(Err(other)) => {
+                    error = Some(other);
+                    // Little time may be left, for example if this process was stopped meanwhile.
+                    let left = lease.end_at().since(boot_now());
+                    sleep(POLL_INTERVAL.min(left / 4)).await;
+                }
+                Err(_late) => {}
+            },
+            LeaseAction::End => return error.unwrap_or(late),
+        }
+    }
+}
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);

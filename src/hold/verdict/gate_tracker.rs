@@ -1,0 +1,235 @@
+//! What one gate has done with the job's requests: which writes it has turned away, and whether it fences the others.
+//! A command may not show a refusal, and even report success. This is followed also without `--strict`.
+
+use std::collections::HashMap;
+
+use super::cause::{JobWarning, ProtectionGap, RejectedWrites, RejectionKind};
+use super::event::{NodeEvent, RefusalWithHint, RequestOutcome};
+use super::logins::RefusedLogins;
+use super::repetitions::KEPT_MAX;
+use super::request::{JobRequest, SentRequest};
+use crate::base::{Moment, Reason};
+use crate::hold::printable::printable;
+use crate::report::{GateRefusal, RefusalKind};
+use crate::wire::report::FencingStatus;
+
+#[derive(Default)]
+pub(in crate::hold) struct GateTracker {
+    /// A gate has answered, and no connection has failed since.
+    is_reached: bool,
+    /// The first sign that a stale holder could write.
+    pub(super) gap: Option<ProtectionGap>,
+    has_refusal: bool,
+    /// The latest refusal or failed connection, unless the store has answered since.
+    pub(super) last_error: Option<String>,
+    /// The first write that was refused for its token or its host, or dropped. It stands for all of them.
+    refused: Option<RejectedWrites>,
+    /// The writes that got a reset as their answer, and were not repeated with success.
+    reset: HashMap<String, Moment>,
+    /// A caught session that has failed, unless a later one could begin.
+    unopened: Option<RejectedWrites>,
+    has_opened: bool,
+    pub(super) logins: RefusedLogins,
+}
+
+/// Decides whether a failed caught session counts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FailureSource {
+    /// The clients of a cluster also try nodes that are down. So it counts only if no session at all begins.
+    Node,
+    /// It counts, unless a later session begins.
+    Gate,
+}
+
+impl GateTracker {
+    /// Whether no answer has shown what is at the gate's address.
+    pub(in crate::hold) fn is_unknown(&self) -> bool {
+        !self.is_reached && self.gap.is_none()
+    }
+
+    pub(in crate::hold) fn has_gap(&self) -> bool {
+        self.gap.is_some()
+    }
+
+    pub(super) fn has_resets(&self) -> bool {
+        !self.reset.is_empty()
+    }
+
+    /// Whether the gate has neither confirmed, refused nor reset a request.
+    pub(super) fn is_silent(&self) -> bool {
+        self.is_unknown() && !self.has_refusal && self.unopened.is_none() && self.reset.is_empty()
+    }
+
+    pub(super) fn record_unreachable(&mut self, why: &str) {
+        self.last_error = Some(printable(why));
+        self.is_reached = false;
+    }
+
+    /// A refusal before it has said more.
+    pub(super) fn record_disconnected(&mut self) -> Option<JobWarning> {
+        if self.last_error.is_some() {
+            return None;
+        }
+        let warning = JobWarning::closed_connection();
+        self.last_error = Some(warning.to_string());
+        Some(warning)
+    }
+
+    pub(super) fn record_passed(
+        &mut self,
+        what: String,
+        fencing: Option<FencingStatus>,
+        has_token: bool,
+    ) -> Option<JobWarning> {
+        self.is_reached = fencing.is_some();
+        let gap = match fencing {
+            // Before its term, a command has no token that a rule could read.
+            Some(FencingStatus::Unread) if !has_token => return None,
+            Some(fencing) => ProtectionGap::Unfenced {
+                what,
+                why: fencing.gap()?,
+            },
+            None => ProtectionGap::NoGate,
+        };
+        let warning = JobWarning::of_gap(&gap);
+        self.gap.get_or_insert(gap);
+        Some(warning)
+    }
+
+    /// `sent` is `None` if the gate has answered although no request waited.
+    pub(super) fn record_outcome(
+        &mut self,
+        sent: Option<&SentRequest>,
+        outcome: &RequestOutcome,
+        now: Moment,
+    ) -> Option<JobWarning> {
+        match outcome {
+            RequestOutcome::Refused(refused) => {
+                let counts_for_reads = refused.counts_for_reads && !refused.refusal.is_for_host();
+                let counts = counts_for_reads || sent.is_some_and(|sent| sent.request.is_write);
+                // The gate has checked the login before this.
+                sent.inspect(|sent| self.logins.record_accepted(&sent.request));
+                let write = sent.filter(|_| counts).map(|sent| &*sent.request.what);
+                return Some(self.record_refusal(write, refused, now));
+            }
+            RequestOutcome::Failed(_) | RequestOutcome::NoSession => {}
+            RequestOutcome::Intercepted(_) => self.record_response(sent?),
+            RequestOutcome::WrongLogin(detail) => {
+                self.record_response(sent?);
+                return self.logins.record_refused(&sent?.request, detail, now);
+            }
+            RequestOutcome::Done
+            | RequestOutcome::Uncommitted
+            | RequestOutcome::Declined
+            | RequestOutcome::Unavailable => {
+                self.record_response(sent?);
+                self.logins.record_accepted(&sent?.request);
+                self.last_error = None;
+            }
+        }
+        None
+    }
+
+    pub(super) fn record_dropped(&mut self, what: &str, now: Moment) {
+        self.count(what, RejectionKind::Dropped, now);
+    }
+
+    /// The gate has reset the connection of a write. That can have other reasons than the token. They are
+    /// ruled out if the same write is sent again and gets an answer.
+    pub(super) fn record_reset(&mut self, write: &JobRequest, now: Moment) {
+        if self.reset.len() < KEPT_MAX || self.reset.contains_key(&write.what) {
+            self.reset.insert(write.what.clone(), now);
+        }
+    }
+
+    pub(super) fn record_response(&mut self, sent: &SentRequest) {
+        if self.reset.get(&sent.request.what).is_some_and(|at| *at < sent.at) {
+            self.reset.remove(&sent.request.what);
+        }
+    }
+
+    pub(super) fn record_node(&mut self, what: &str, event: NodeEvent, now: Moment) -> Option<JobWarning> {
+        match event {
+            NodeEvent::Asked => self.record_waiting(what, FailureSource::Node, now),
+            NodeEvent::Late => self.record_waiting(what, FailureSource::Gate, now),
+            NodeEvent::Opened => {
+                self.has_opened = true;
+                self.unopened = None;
+            }
+            NodeEvent::Refused(refused) if refused.refusal.is_for_token() => {
+                return Some(self.record_refusal(Some(what), &refused, now));
+            }
+            NodeEvent::Refused(RefusalWithHint { refusal, .. }) => {
+                return Some(self.record_failed(what, &refusal.to_string(), failure_source(&refusal), now));
+            }
+            NodeEvent::Failed(why) => return Some(self.record_failed(what, &why, FailureSource::Gate, now)),
+        }
+        None
+    }
+
+    /// The writes that count against the job.
+    pub(super) fn rejections(&self) -> impl Iterator<Item = RejectedWrites> {
+        let resets = self.reset.iter();
+        let resets = resets.map(|(what, at)| RejectedWrites::new(what, RejectionKind::Reset, *at));
+        self.refused.iter().chain(&self.unopened).cloned().chain(resets)
+    }
+
+    /// `write` names the request, unless it is a read that doesn't count.
+    fn record_refusal(&mut self, write: Option<&str>, refused: &RefusalWithHint, now: Moment) -> JobWarning {
+        self.has_refusal = true;
+        let refusal = refused.refusal.cause_first();
+        let why = printable(&refusal.to_string()) + refused.hint;
+        self.last_error = Some(why.clone());
+        let warning = JobWarning::of_refusal(&refusal, &why, write);
+        // curl and redis-cli exit with 0 after a refusal, and no write of a refused host is a harmless probe.
+        if let Some(what) = write.filter(|_| refusal.is_for_token() || refusal.is_for_host()) {
+            self.count(what, RejectionKind::Refused { why }, now);
+        }
+        warning
+    }
+
+    /// The command may end while its session waits.
+    fn record_waiting(&mut self, what: &str, failure_source: FailureSource, now: Moment) {
+        if self.counts(failure_source) && self.unopened.is_none() {
+            self.unopened = Some(RejectedWrites::new(what, RejectionKind::SessionWaits, now));
+        }
+    }
+
+    fn record_failed(
+        &mut self,
+        what: &str,
+        why: &str,
+        failure_source: FailureSource,
+        now: Moment,
+    ) -> JobWarning {
+        let why = printable(why);
+        let warning = JobWarning::failed_session(what, &why);
+        if self.counts(failure_source) {
+            self.unopened = Some(RejectedWrites::new(
+                what,
+                RejectionKind::SessionFailed { why },
+                now,
+            ));
+        }
+        warning
+    }
+
+    fn counts(&self, failure_source: FailureSource) -> bool {
+        failure_source == FailureSource::Gate || !self.has_opened
+    }
+
+    fn count(&mut self, what: &str, kind: RejectionKind, now: Moment) {
+        match &mut self.refused {
+            Some(first) => first.count += 1,
+            None => self.refused = Some(RejectedWrites::new(what, kind, now)),
+        }
+    }
+}
+
+fn failure_source(refusal: &GateRefusal) -> FailureSource {
+    match refusal.kind() {
+        RefusalKind::Unreachable | RefusalKind::InDoubt => FailureSource::Node,
+        RefusalKind::Final if refusal.reason == Some(Reason::NotAllowed) => FailureSource::Node,
+        RefusalKind::Token | RefusalKind::Temporary | RefusalKind::Final => FailureSource::Gate,
+    }
+}

@@ -1,0 +1,124 @@
+//! Waits a few seconds for a gate that is away, as in a restart. Only the start of a connection is tried again, before
+//! the gate has got a request of the job. So no request is sent twice.
+
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use super::LocalPort;
+use crate::base::backoff::Backoff;
+use crate::clients::ClientError;
+use crate::endpoint::Endpoint;
+
+/// Since when a gate is away. The connections of a port share it, so that a gate which stays away delays a job only once.
+#[derive(Default)]
+pub(in crate::hold) struct GateOutage(Mutex<Option<FailurePeriod>>);
+
+#[derive(Clone, Copy)]
+struct FailurePeriod {
+    first: Instant,
+    last: Instant,
+}
+
+impl GateOutage {
+    /// Call this after a failed attempt. It pauses before the next one, or gives false if the time is over.
+    pub(in crate::hold) async fn wait(&self) -> bool {
+        let may_return = self.record_failure(Instant::now()) < OUTAGE_MAX;
+        if may_return {
+            sleep(Backoff::jittered(PAUSE)).await;
+        }
+        may_return
+    }
+
+    /// Gives the length of the absence. After a long time without an attempt, the gate may have been back.
+    fn record_failure(&self, now: Instant) -> Duration {
+        let mut failures = self.0.lock();
+        let recent = failures.filter(|known| now - known.last < OUTAGE_MAX);
+        let first = recent.map_or(now, |known| known.first);
+        *failures = Some(FailurePeriod { first, last: now });
+        now - first
+    }
+}
+
+impl LocalPort {
+    /// Repeats `attempt` while the gate is away. The wait ends early with the job, or if the client `gives_up`.
+    pub(super) async fn connect_with_retries<T, F: Future<Output = io::Result<T>>>(
+        &self,
+        gives_up: impl Fn() -> bool,
+        attempt: impl Fn() -> F,
+    ) -> io::Result<T> {
+        loop {
+            let error = match attempt().await {
+                Err(error) if may_be_restarting(&error) => error,
+                outcome => return outcome.inspect(|_| *self.outage.0.lock() = None),
+            };
+            let waits = self.is_only_gate && !self.is_own() && self.outage.wait().await;
+            if !waits || *self.nodes.finishing.borrow() || gives_up() {
+                return Err(error);
+            }
+        }
+    }
+}
+
+/// Whether no gate has answered. The other errors are about TLS, the protocol or our own rights, and would come again.
+/// A name may be unknown while its container restarts, and that error has no kind.
+pub(super) fn is_unavailable(error: &io::Error) -> bool {
+    use ErrorKind::{InvalidData, InvalidInput, Other, PermissionDenied, Unsupported};
+    !matches!(
+        error.kind(),
+        InvalidData | InvalidInput | Other | PermissionDenied | Unsupported
+    )
+}
+
+/// An attempt that has timed out has waited long enough.
+fn may_be_restarting(error: &io::Error) -> bool {
+    is_unavailable(error) && error.kind() != ErrorKind::TimedOut
+}
+
+/// The same for a question or a claim. Both can be sent twice. The errors of HTTP have no kind.
+pub(in crate::hold) fn is_retryable(error: &ClientError) -> bool {
+    match error {
+        ClientError::Unreachable(cause) => may_be_restarting(cause),
+        ClientError::InDoubt(cause) => cause.kind() != ErrorKind::TimedOut,
+        _ => false,
+    }
+}
+
+/// Whether the peer has accepted the connection, and has ended it.
+pub(super) fn is_closed(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe
+    )
+}
+
+/// The message for a connection that could not begin.
+pub(super) fn explain(gate: &Endpoint, error: &io::Error) -> String {
+    match is_closed(error) {
+        true => gate.unreachable(format_args!("{error}. {CLOSES}")),
+        false => gate.unreachable(error),
+    }
+}
+
+const CLOSES: &str = "A gate closes a connection if its store is down, if it stops or stands by, or if its allow lacks \
+    this host; its log has the cause";
+const OUTAGE_MAX: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_millis(150);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_gate_that_stays_unavailable_is_awaited_once_and_again_after_a_quiet_time() {
+        let outage = GateOutage::default();
+        let began = Instant::now();
+        while outage.wait().await {}
+        assert!((OUTAGE_MAX..OUTAGE_MAX + 2 * PAUSE).contains(&began.elapsed()));
+        assert!(!outage.wait().await);
+        sleep(OUTAGE_MAX).await;
+        assert!(outage.wait().await);
+    }
+}

@@ -1,0 +1,176 @@
+//! Asks the members of a cluster so that a sick one costs little time, and a slow one still has all of its
+//! own: the next member is asked while the question to the last one stays open, and the first answer counts.
+//!
+//! So a request may arrive several times, and late. It must do no harm then.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::super::LockError;
+use super::REQUEST_TIMEOUT;
+use crate::net::race::AttemptRace;
+
+/// Members of which any one can answer.
+pub(in crate::locks) struct HedgedMembers<M> {
+    /// Their addresses, and what the client needs to ask them.
+    all: Vec<(String, M)>,
+    /// The member that is asked first: the one that answered last.
+    first: Cell<usize>,
+    /// How long the last answer took. `None` if there was none.
+    last_latency: Cell<Option<Duration>>,
+    ttl: Duration,
+}
+
+/// What happens when all members have been asked, and some are still silent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::locks) enum HedgePolicy {
+    /// Only those that have failed are asked again.
+    Usual,
+    /// All are asked again: an open question may hang at a leader that has been replaced since.
+    Renewal,
+}
+
+impl<M> HedgedMembers<M> {
+    /// The members that keep a lease of `ttl`.
+    pub(in crate::locks) fn new(all: Vec<(String, M)>, ttl: Duration) -> HedgedMembers<M> {
+        HedgedMembers {
+            all,
+            first: Cell::new(0),
+            last_latency: Cell::new(None),
+            ttl,
+        }
+    }
+
+    /// The first answer or refusal of any member.
+    pub(in crate::locks) async fn call<T>(
+        &self,
+        policy: HedgePolicy,
+        request: impl AsyncFn(&str, &M) -> Result<T, LockError>,
+    ) -> Result<T, LockError> {
+        let (count, limit) = (self.all.len(), self.time_limit(policy));
+        let end = Instant::now() + limit;
+        let mut order = (self.first.get()..).map(|turn| turn % count);
+        let (mut open, mut asked) = (AttemptRace::<(usize, Instant), _>(Vec::new()), 0);
+        let mut last_error = format!("{}: no answer within {limit:.0?}", self.preferred().0);
+        'asking: while Instant::now() < end {
+            let is_due =
+                |at: &usize| policy == HedgePolicy::Renewal || open.0.iter().all(|((of, _), _)| of != at);
+            if let Some(member) = order.by_ref().take(count).find(is_due) {
+                let (address, known) = &self.all[member];
+                let response = Box::pin(request(address, known));
+                open.0.push(((member, Instant::now()), response));
+                asked += 1;
+            }
+            let next = end.min(Instant::now() + self.head_start());
+            while let Some(((member, began), response)) = open.next_ended(Some(next)).await {
+                let Err(LockError::Away(what)) = response else {
+                    self.first.set(member);
+                    self.last_latency.set(Some(began.elapsed()));
+                    return response;
+                };
+                last_error = format!("{}: {what}", self.all[member].0);
+                if asked < count {
+                    break;
+                } else if open.0.is_empty() {
+                    break 'asking;
+                }
+            }
+        }
+        self.last_latency.set(None);
+        Err(LockError::Away(last_error))
+    }
+
+    /// The member that answered last.
+    pub(in crate::locks) fn preferred(&self) -> (&str, &M) {
+        let (address, member) = &self.all[self.first.get()];
+        (address, member)
+    }
+
+    /// How long a member is asked alone. A renewal has more than a quarter of the ttl for all its attempts.
+    fn head_start(&self) -> Duration {
+        let least = (self.ttl / 30).min(REQUEST_TIMEOUT / 4);
+        let most = (self.ttl / 10).min(REQUEST_TIMEOUT);
+        (self.last_latency.get().unwrap_or_default() * 2).clamp(least, most)
+    }
+
+    /// A new connection with TLS and a login takes several round trips before the question itself.
+    fn time_limit(&self, policy: HedgePolicy) -> Duration {
+        let wanted = match policy {
+            HedgePolicy::Usual => self
+                .last_latency
+                .get()
+                .map_or(REQUEST_TIMEOUT_MAX, |took| took * 8),
+            HedgePolicy::Renewal => self.ttl / 2,
+        };
+        wanted.clamp(REQUEST_TIMEOUT, REQUEST_TIMEOUT_MAX)
+    }
+}
+
+pub(in crate::locks) const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(8);
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::time::Duration;
+
+    use tokio::time::{Instant, sleep};
+
+    use super::{HedgePolicy, HedgedMembers, LockError};
+
+    /// After so many milliseconds, a member answers or fails.
+    type Step = (u64, bool);
+    const SILENT: Step = (3_600_000, false);
+
+    /// Each member has a step for each question, and is silent after the last one. Gives the member that has
+    /// answered, and the milliseconds until the end.
+    async fn race(policy: HedgePolicy, steps: &[&[Step]]) -> (Option<usize>, u128) {
+        let all = steps.iter().enumerate();
+        let all = all.map(|(at, steps)| (at.to_string(), RefCell::new(steps.iter().copied())));
+        let (members, began) = (
+            HedgedMembers::new(all.collect(), Duration::from_secs(15)),
+            Instant::now(),
+        );
+        let response = members.call(policy, async |name, steps| {
+            let (delay_ms, responses) = steps.borrow_mut().next().unwrap_or(SILENT);
+            sleep(Duration::from_millis(delay_ms)).await;
+            let failure = LockError::Away("no leader".into());
+            responses.then(|| name.parse().unwrap()).ok_or(failure)
+        });
+        (response.await.ok(), began.elapsed().as_millis())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sick_member_costs_little_time_and_a_slow_one_keeps_its_own() {
+        assert_eq!(
+            race(HedgePolicy::Usual, &[&[], &[(1, true)]]).await,
+            (Some(1), 501)
+        );
+        assert_eq!(
+            race(HedgePolicy::Usual, &[&[(1, false)], &[(1, true)]]).await,
+            (Some(1), 2)
+        );
+        assert_eq!(
+            race(HedgePolicy::Usual, &[&[(5000, true)], &[]]).await,
+            (Some(0), 5000)
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_member_is_asked_again_after_an_election() {
+        let failed: &[&[Step]] = &[&[], &[(1, false), (1, true)]];
+        assert_eq!(race(HedgePolicy::Usual, failed).await, (Some(1), 1001));
+        let hung: &[&[Step]] = &[&[SILENT, (1, true)]];
+        assert_eq!(race(HedgePolicy::Renewal, hung).await, (Some(0), 501));
+        assert_eq!(race(HedgePolicy::Usual, hung).await, (None, 8000));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_question_ends_when_all_members_have_failed() {
+        assert_eq!(
+            race(HedgePolicy::Renewal, &[&[(1, false)], &[(1, false)]]).await,
+            (None, 2)
+        );
+    }
+}

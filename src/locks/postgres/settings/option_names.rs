@@ -1,0 +1,98 @@
+//! The options of PostgreSQL's drivers by their plain names, and libpq's variables.
+
+use super::error::UnsupportedOptionError;
+use crate::locks::sql::options::KnownOptions;
+
+/// Options, and the variables that complete them.
+pub(super) const ALWAYS: [(&str, &str); 7] = [
+    ("user", "PGUSER"),
+    ("password", "PGPASSWORD"),
+    ("passfile", "PGPASSFILE"),
+    ("sslmode", "PGSSLMODE"),
+    ("sslrootcert", "PGSSLROOTCERT"),
+    ("sslcert", "PGSSLCERT"),
+    ("sslkey", "PGSSLKEY"),
+];
+pub(super) const UNLESS_LEGACY: [(&str, &str); 11] = [
+    ("options", "PGOPTIONS"),
+    ("applicationname", "PGAPPNAME"),
+    ("connecttimeout", "PGCONNECT_TIMEOUT"),
+    ("channelbinding", "PGCHANNELBINDING"),
+    ("sslnegotiation", "PGSSLNEGOTIATION"),
+    ("sslminprotocolversion", "PGSSLMINPROTOCOLVERSION"),
+    ("sslcrl", "PGSSLCRL"),
+    ("sslcrldir", "PGSSLCRLDIR"),
+    ("gssencmode", "PGGSSENCMODE"),
+    ("requireauth", "PGREQUIREAUTH"),
+    ("requirepeer", "PGREQUIREPEER"),
+];
+pub(super) const UNLESS_FIXED: [(&str, &str); 4] = [
+    ("host", "PGHOST"),
+    ("hostaddr", "PGHOSTADDR"),
+    ("port", "PGPORT"),
+    ("dbname", "PGDATABASE"),
+];
+
+/// Options, the values that they may have, and the error for other values.
+pub(super) const ALLOWED_VALUES: [(&str, &str, UnsupportedOptionError); 12] = [
+    (
+        "targetsessionattrs",
+        "any readwrite primary preferstandby",
+        UnsupportedOptionError::Standby,
+    ),
+    (
+        "targetservertype",
+        "any primary master preferprimary prefersecondary preferslave",
+        UnsupportedOptionError::Standby,
+    ),
+    ("pgbouncer", "false", UnsupportedOptionError::Pooler),
+    (
+        "gssencmode",
+        "disable allow prefer",
+        UnsupportedOptionError::GssEncryption,
+    ),
+    (
+        "sslnegotiation",
+        "postgres direct",
+        UnsupportedOptionError::SslNegotiation,
+    ),
+    (
+        "sslaccept",
+        "strict acceptinvalidcerts",
+        UnsupportedOptionError::SslAccept,
+    ),
+    (
+        "sslfactory",
+        "org.postgresql.ssl.nonvalidatingfactory org.postgresql.ssl.defaultjavasslfactory \
+        org.postgresql.ssl.libpqfactory",
+        UnsupportedOptionError::SslFactory,
+    ),
+    (
+        "sslminprotocolversion",
+        "tlsv1 tlsv1.1 tlsv1.2",
+        UnsupportedOptionError::TlsVersion,
+    ),
+    ("sslcrl", "", UnsupportedOptionError::RevocationList),
+    ("sslcrldir", "", UnsupportedOptionError::RevocationList),
+    ("requireauth", "", UnsupportedOptionError::RequireAuth),
+    ("requirepeer", "", UnsupportedOptionError::RequirePeer),
+];
+
+pub(super) const KNOWN: KnownOptions = KnownOptions {
+    used: "host hostaddr port dbname database user password passfile service options applicationname \
+        connecttimeout logintimeout schema currentschema searchpath ssl sslmode sslrootcert sslcert sslkey \
+        sslaccept sslfactory sslnegotiation sslminprotocolversion sslcrl sslcrldir channelbinding gssencmode \
+        requireauth requirepeer targetsessionattrs targetservertype pgbouncer unixsock",
+    // Pools, caches and the formats of values; time limits and keepalives, for which the ttl stands; the order
+    // of the hosts, since all are asked.
+    ignored: "pool* maxpool* minpool* connectionlimit maxconnectionlifetime maxidleconnectionlifetime \
+        prepare* statementcache* descriptioncache* defaultqueryexecmode preferquerymode prefersimpleprotocol \
+        binary* stringtype rewritebatchedinserts defaultrowfetchsize autosave cleanupsavepoints \
+        assumeminserverversion escapesyntaxcallmode logger* loglevel logunclosedconnections logservererrordetail \
+        clientencoding encoding charset characterencoding useunicode timezone datestyle extrafloatdigits \
+        fallbackapplicationname keepalives* tcpkeepalive tcpnodelay tcpusertimeout sockettimeout \
+        cancelsignaltimeout statementtimeout locktimeout idleintransactionsessiontimeout loadbalancehosts \
+        hostrecheckseconds sslcompression sslsni krbsrvname gsslib gssdelegation uselibpqcompat serverversion",
+    examples: "host, port, dbname, user, service, sslmode, sslrootcert, sslcert, sslkey, connect_timeout, \
+        target_session_attrs",
+};

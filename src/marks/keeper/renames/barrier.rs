@@ -1,0 +1,148 @@
+//! One fence with unsettled writes, and the name that their resource has after a reload.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::task::{Context, Waker};
+use std::time::{Duration, Instant};
+
+use crate::base::{Token, TokenFormat};
+use crate::decide::fence::{FastPath, ResourceKey};
+use crate::decide::rules::{FenceRename, NamePattern};
+use crate::marks::keeper::active::{ActiveFence, WaiterKind};
+use crate::marks::keeper::joining::MarkFetch;
+use crate::marks::keeper::{Fence, Keeper};
+
+/// What is known of a resource's new name.
+#[derive(Clone)]
+pub(super) enum NewName {
+    Exactly(Arc<str>),
+    /// Any of these. The old name is left out, because its own fence waits for the writes.
+    Among(NamePattern, Option<Arc<str>>),
+}
+
+pub(super) struct RenameBarrier<'k> {
+    keeper: &'k Arc<Keeper>,
+    old: Fence<'k>,
+    new_name: NewName,
+    /// While it is pinned, the gate stays a user of the resource, so raises at other gates wait too.
+    new: Option<Fence<'k>>,
+    format: TokenFormat,
+    /// The lowest token with which a write can still land under the old name.
+    token: Option<Token>,
+    /// A request that a raise has just woken is registered nowhere, so it takes two looks to see that none is left.
+    had_requests: bool,
+    interrupt_at: Option<Instant>,
+}
+
+impl NewName {
+    pub(super) fn of(rename: &FenceRename, old: Option<&Arc<str>>) -> NewName {
+        match old.and_then(|old| rename.new_name(old)) {
+            Some(name) => NewName::Exactly(name.into()),
+            None => NewName::Among(rename.to.pattern.clone(), old.cloned()),
+        }
+    }
+
+    pub(super) fn fits(&self, resource: &str) -> bool {
+        match self {
+            NewName::Exactly(name) => **name == *resource,
+            NewName::Among(pattern, old) => pattern.fits(resource) && old.as_deref() != Some(resource),
+        }
+    }
+}
+
+impl<'k> RenameBarrier<'k> {
+    pub(super) fn new(
+        keeper: &'k Arc<Keeper>,
+        old: Fence<'k>,
+        name: Option<&Arc<str>>,
+        rename: &FenceRename,
+    ) -> Self {
+        let new_name = NewName::of(rename, name);
+        let new = match &new_name {
+            NewName::Exactly(name) => Some(keeper.fences.table.get_or_insert(keeper.fences.key(name))),
+            NewName::Among(..) => None,
+        };
+        RenameBarrier {
+            keeper,
+            old,
+            new_name,
+            new,
+            format: rename.to.format,
+            token: None,
+            had_requests: true,
+            interrupt_at: None,
+        }
+    }
+
+    /// False if the writes have settled. `blocked` are the resources whose raises wait for some link.
+    pub(super) fn poll(&mut self, has_old_work: bool, blocked: &BTreeSet<Arc<str>>) -> bool {
+        let slot = self.old.active();
+        let (fast_path, active) = (&self.old.door, slot.as_deref());
+        let has_requests = has_old_work && has_requests(fast_path, active);
+        let has_doubts = active.is_some_and(|active| active.core().in_doubt(self.keeper.clock.now()) > 0)
+            || self.keeper.doubts.is_blocked(self.old.key());
+        self.token = match active {
+            Some(active) if fast_path.committed() == 0 && !has_doubts => active.core().highest(),
+            Some(_) | None => fast_path.mark(),
+        };
+        drop(slot);
+        self.join();
+        if has_requests && self.is_overtaken(blocked) {
+            self.interrupt_if_due();
+        }
+        std::mem::replace(&mut self.had_requests, has_requests) || has_requests || has_doubts
+    }
+
+    /// The requests that have to wait: those of this name, above this token.
+    pub(super) fn blocked_name(&self) -> (NewName, Option<Token>) {
+        (self.new_name.clone(), self.token)
+    }
+
+    pub(super) fn old_key(&self) -> ResourceKey {
+        self.old.key()
+    }
+
+    fn join(&self) {
+        if let (Some(new), NewName::Exactly(name)) = (&self.new, &self.new_name) {
+            let mut fetch = MarkFetch::new(self.keeper, new, name, self.format);
+            let _goes_on = fetch.poll(&mut Context::from_waker(Waker::noop()));
+        }
+    }
+
+    fn is_overtaken(&self, blocked: &BTreeSet<Arc<str>>) -> bool {
+        let is_higher = |name: &Arc<str>| self.keeper.fences.highest_seen(name) > self.token;
+        match &self.new_name {
+            NewName::Exactly(name) => is_higher(name),
+            NewName::Among(..) => blocked
+                .iter()
+                .filter(|name| self.new_name.fits(name))
+                .any(is_higher),
+        }
+    }
+
+    /// Cuts the requests as a raise would. A client that tries again is compared under the new name.
+    fn interrupt_if_due(&mut self) {
+        let now = Instant::now();
+        if now < *self.interrupt_at.get_or_insert(now + INTERRUPT_AFTER) {
+            return;
+        }
+        self.interrupt_at = Some(now + INTERRUPT_AGAIN_AFTER);
+        let mut slot = self.old.active();
+        self.old.door.interrupt();
+        let wakers: Vec<Waker> = slot.iter_mut().flat_map(|active| active.take_wakers()).collect();
+        drop(slot);
+        wakers.into_iter().for_each(Waker::wake);
+    }
+}
+
+/// Whether a write is in flight at this fence, or waits for the fence itself.
+pub(super) fn has_requests(fast_path: &FastPath, active: Option<&ActiveFence>) -> bool {
+    let has = |kind| active.is_some_and(|active| active.count(kind) > 0);
+    fast_path.committed() > 0
+        || has(WaiterKind::Uncommitted)
+        || has(WaiterKind::Waiting) && (fast_path.is_shut() || fast_path.is_unjoined())
+}
+
+/// Most requests end by themselves in this time.
+const INTERRUPT_AFTER: Duration = Duration::from_millis(500);
+const INTERRUPT_AGAIN_AFTER: Duration = Duration::from_secs(10);

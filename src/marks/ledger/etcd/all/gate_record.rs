@@ -1,0 +1,157 @@
+//! What this gate tells the others about itself, and whether etcd has it yet.
+
+use std::sync::mpsc::SyncSender;
+use std::time::Duration;
+
+use etcd_client::{Txn, TxnOp, TxnOpResponse};
+
+use super::handle::PublishedRules;
+use super::registering::compare_rules;
+use super::registration::Registration;
+use super::sequencer::{SequencerError, TxnSequencer};
+use super::values::{ABOUT, AboutValue, GATE, GateValue, none_newer};
+use crate::decide::membership::GateId;
+use crate::decide::proof::UpstreamReach;
+use crate::marks::ledger::etcd::error::EtcdError;
+use crate::marks::ledger::etcd::values::{PrefixKeys, json};
+use crate::marks::ledger::{LedgerError, ceil_millis};
+
+pub(super) struct OwnGateRecord {
+    gate: GateValue,
+    about: AboutValue,
+    is_dirty: bool,
+    waiters: Vec<SyncSender<Result<(), LedgerError>>>,
+}
+
+impl OwnGateRecord {
+    /// For values that etcd has.
+    pub(super) fn new(gate: GateValue, about: AboutValue) -> OwnGateRecord {
+        OwnGateRecord {
+            gate,
+            about,
+            is_dirty: false,
+            waiters: Vec::new(),
+        }
+    }
+
+    pub(super) fn gate(&self) -> &GateValue {
+        &self.gate
+    }
+
+    /// Whether the next transaction has to write the record.
+    pub(super) fn is_dirty(&self) -> bool {
+        self.is_dirty
+    }
+
+    pub(super) fn is_awaited(&self) -> bool {
+        !self.waiters.is_empty()
+    }
+
+    /// Makes the others wait at least for this time after a crash.
+    pub(super) fn extend_settle_after(&mut self, settle_after: Duration) {
+        if self.gate.settle_after() < settle_after {
+            (self.gate.settle_after_ms, self.is_dirty) = (ceil_millis(settle_after), true);
+        }
+    }
+
+    pub(super) fn mark_stopping(&mut self) {
+        self.is_dirty |= !self.gate.stopping;
+        self.gate.stopping = true;
+    }
+
+    pub(super) fn add_reaches(&mut self, reaches: Vec<UpstreamReach>) {
+        for mut reach in reaches {
+            if json(&self.about.reaches).len() + json(&reach).len() > REACHES_BYTES_MAX {
+                reach.patterns = vec!["**".to_owned()];
+            }
+            if !self.about.reaches.contains(&reach) {
+                self.about.reaches.push(reach);
+                self.is_dirty = true;
+            }
+        }
+    }
+
+    /// Publishes new rules, unless another gate's don't go with them.
+    pub(super) async fn declare(
+        &mut self,
+        registration: &Registration,
+        sequencer: &mut TxnSequencer,
+        declared: PublishedRules,
+    ) -> Result<(), String> {
+        let mut outcome = Err(EtcdError::Busy.to_string());
+        let (cluster, keys) = (&registration.cluster, &registration.cluster.keys);
+        let about = AboutValue {
+            rules: declared.rules.clone(),
+            ..self.about.clone()
+        };
+        for _ in 0..ROUNDS_MAX {
+            if self.about.rules == declared.rules {
+                outcome = Ok(());
+                break;
+            }
+            let revision = match compare_rules(cluster, &declared, Some(registration.id)).await {
+                Ok(revision) => revision,
+                Err(why) => {
+                    outcome = Err(why.to_string());
+                    break;
+                }
+            };
+            let unchanged = Txn::new().when([none_newer(keys.at(ABOUT), revision)]);
+            let write = unchanged.and_then([TxnOp::put(
+                keys.of_gate(ABOUT, registration.id),
+                json(&about),
+                None,
+            )]);
+            match sequencer.transact(cluster, vec![TxnOp::txn(write)], true).await {
+                Ok((mut responses, _)) => {
+                    if matches!(responses.next(), Some(TxnOpResponse::Txn(written)) if written.succeeded()) {
+                        self.about.rules.clone_from(&declared.rules);
+                    }
+                }
+                Err(SequencerError::Overtaken | SequencerError::Retired) => {}
+                Err(SequencerError::Failure(failure)) => {
+                    outcome = Err(failure.to_string());
+                    break;
+                }
+            }
+        }
+        match outcome {
+            Ok(()) => registration.group_state.declared.lock().0 = Some(declared),
+            // The new rules may stand in etcd.
+            Err(_) => self.is_dirty = true,
+        }
+        outcome
+    }
+
+    pub(super) fn notify_when_stored(&mut self, reply: SyncSender<Result<(), LedgerError>>) {
+        self.waiters.push(reply);
+        if !self.is_dirty {
+            self.finish_write(&Ok(()));
+        }
+    }
+
+    /// About how many bytes [`OwnGateRecord::writes`] has.
+    pub(super) fn bytes(&self) -> usize {
+        if self.is_dirty { json(&self.about).len() } else { 0 }
+    }
+
+    pub(super) fn writes(&self, keys: &PrefixKeys, me: GateId) -> Vec<TxnOp> {
+        let values = self
+            .is_dirty
+            .then(|| [(GATE, json(&self.gate)), (ABOUT, json(&self.about))]);
+        let put = |(folder, value)| TxnOp::put(keys.of_gate(folder, me), value, None);
+        values.into_iter().flatten().map(put).collect()
+    }
+
+    /// Takes the outcome of a transaction with [`OwnGateRecord::writes`].
+    pub(super) fn finish_write(&mut self, outcome: &Result<(), LedgerError>) {
+        self.is_dirty &= outcome.is_err();
+        for reply in self.waiters.drain(..) {
+            let _gone = reply.send(outcome.clone());
+        }
+    }
+}
+
+/// Beyond this, a backend counts as one that can write every resource.
+const REACHES_BYTES_MAX: usize = 128 * 1024;
+const ROUNDS_MAX: usize = 12;

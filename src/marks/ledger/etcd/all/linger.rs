@@ -1,0 +1,63 @@
+//! How long a small transaction waits for more requests while etcd is busy.
+//!
+//! A transaction costs etcd far more than one more resource in it, and each further gate makes them smaller. So a gate
+//! waits for as many requests as it has lately had at once, but only while its transactions queue in etcd.
+
+use std::time::{Duration, Instant};
+
+#[derive(Default)]
+pub(super) struct TransactionLinger {
+    /// The time of a transaction that doesn't queue. It creeps up, so that it follows a slower network.
+    quickest: Option<Duration>,
+    /// How many requests the next transaction waits for, and until when.
+    expected: Option<(usize, Instant)>,
+}
+
+impl TransactionLinger {
+    /// A transaction has ended after `took`. So many `requests` were in it, or have come meanwhile.
+    pub(super) fn record(&mut self, took: Duration, requests: usize, now: Instant) {
+        let quickest = self
+            .quickest
+            .map_or(took, |quickest| took.min(quickest + quickest / 4096));
+        self.quickest = Some(quickest);
+        let wait = (4 * (took - quickest)).min(WAIT_MAX);
+        self.expected = Some((requests.min(FULL_BATCH), now + wait));
+    }
+
+    /// The time of a transaction that doesn't queue.
+    pub(super) fn round_trip(&self) -> Duration {
+        self.quickest.unwrap_or_default()
+    }
+
+    /// Before which moment no transaction for so many requests should begin.
+    pub(super) fn waits_until(&self, requests: usize) -> Option<Instant> {
+        self.expected
+            .filter(|(expected, _)| requests < *expected)
+            .map(|(_, until)| until)
+    }
+}
+
+/// A transaction with so many requests never waits. `benches/peers/run orders-` shows no gain from more.
+pub(super) const FULL_BATCH: usize = 8;
+const WAIT_MAX: Duration = Duration::from_millis(10);
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, FULL_BATCH, Instant, TransactionLinger, WAIT_MAX};
+
+    #[test]
+    fn only_a_small_transaction_of_a_gate_with_several_clients_waits_and_only_for_a_busy_etcd() {
+        let (mut pace, now) = (TransactionLinger::default(), Instant::now());
+        let mut wait = |millis, before, requests| {
+            pace.record(Duration::from_millis(millis), before, now);
+            pace.waits_until(requests)
+                .map_or(Duration::ZERO, |until| until - now)
+        };
+        assert_eq!([wait(30, 6, 1), wait(30, 6, 1)], [Duration::ZERO; 2]);
+        assert_eq!(wait(90, 6, 5), WAIT_MAX);
+        assert_eq!(
+            [wait(90, 6, 6), wait(90, 1, 1), wait(90, 80, FULL_BATCH)],
+            [Duration::ZERO; 3]
+        );
+    }
+}

@@ -1,0 +1,70 @@
+//! Tells the keeper of the marks that other gates make and forget, while it watches lock services. So every gate can
+//! shut a holder out, also after the gate has gone that the holder used. What this misses, a later scan finds.
+
+use std::time::Duration;
+
+use etcd_client::{Client, EventType, WatchOptions};
+use tokio::time::{sleep, timeout};
+
+use super::registration::Registration;
+use crate::base::backoff::Backoff;
+use crate::marks::ledger::etcd::error::EtcdError;
+use crate::marks::ledger::etcd::jobs::WriterExit;
+use crate::marks::ledger::etcd::settings::DEADLINE;
+
+/// Never returns.
+pub(super) async fn run(registration: &Registration) -> WriterExit {
+    let mut pause = Backoff::new(PAUSE, PAUSE_MAX);
+    loop {
+        if !is_needed(registration) {
+            sleep(PAUSE).await;
+            continue;
+        }
+        if let Err(failure) = follow(registration, &mut pause).await {
+            tracing::debug!(%failure, "the watch of the marks begins again");
+        }
+        sleep(pause.next()).await;
+    }
+}
+
+fn is_needed(registration: &Registration) -> bool {
+    registration.keeper().is_some_and(|keeper| keeper.follows_marks())
+}
+
+/// Returns also when another member of etcd is preferred.
+async fn follow(registration: &Registration, pause: &mut Backoff) -> Result<(), EtcdError> {
+    let (cluster, keys) = (&registration.cluster, &registration.cluster.keys);
+    let next = registration
+        .roster
+        .borrow()
+        .listed_at
+        .max(registration.term.revision.0)
+        + 1;
+    let options = WatchOptions::new().with_prefix().with_start_revision(next);
+    let open = async |mut client: Client| client.watch(keys.mark(""), Some(options.clone())).await;
+    let at = cluster.preferred();
+    let mut events = cluster.request_unchecked(at, DEADLINE, open).await?;
+    while is_needed(registration) && cluster.preferred() == at {
+        let Ok(response) = timeout(10 * PAUSE, events.message()).await else {
+            pause.reset();
+            continue;
+        };
+        let response = response.map_err(|error| EtcdError::of(&error));
+        let (Ok(Some(response)), Some(keeper)) = (&response, registration.keeper()) else {
+            return response.map(drop);
+        };
+        if response.canceled() {
+            return Err(EtcdError::Compacted);
+        }
+        for event in response.events() {
+            pause.reset();
+            if let Some(name) = event.kv().and_then(|kv| keys.strip_folder("mark/", kv.key())) {
+                keeper.on_mark_event(name, event.event_type() == EventType::Put);
+            }
+        }
+    }
+    Ok(())
+}
+
+const PAUSE: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(2);

@@ -1,0 +1,534 @@
+//! This gate's seats, and when each of them is due. Nothing here talks to etcd.
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashMap};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::handle::JoinWaiter;
+use super::leaves::LazyLeaves;
+use super::linger::FULL_BATCH;
+use super::lost;
+use super::raisers::ResourceRaisers;
+use super::registration::Registration;
+use super::resource_txn::ResourceOutcome;
+use super::roster::RosterChange;
+use super::values::RegistrationState;
+use crate::base::TokenFormat;
+use crate::base::backoff::Backoff;
+use crate::decide::membership::{
+    GateId, JoinPurpose, MarkLevel, Membership, PendingChange, PlanContext, PlannedOp, PlannedStep,
+    RequestedChange, ResourceView,
+};
+use crate::decide::owner::Revision;
+use crate::decide::proof::{RaiseWait, ResourceId};
+use crate::marks::ledger::{Floors, JoinResponse, LedgerError, RaisedBy, ResetAudit};
+
+pub(super) struct MembershipTable {
+    registration: Rc<Registration>,
+    pub floors: Floors,
+    slots: HashMap<ResourceId, MembershipSlot>,
+    due_queue: BTreeSet<(Instant, ResourceId)>,
+    pub leaves: LazyLeaves,
+    waiting: BTreeSet<ResourceId>,
+    /// The time of a transaction that doesn't queue.
+    pub round_trip: Duration,
+}
+
+pub(super) struct MembershipSlot {
+    pub name: Arc<str>,
+    pub audit: Option<ResetAudit>,
+    pub raisers: ResourceRaisers,
+    membership: Membership,
+    /// The format of this gate's own token, for its floor.
+    format: TokenFormat,
+    /// The gate's join has just written a want.
+    wrote_pending_change: bool,
+    waiter: Option<JoinWaiter>,
+    due: Option<Instant>,
+    /// How long the seat waits before it reads its view again.
+    pause: Duration,
+}
+
+/// A transaction that has an answer.
+#[derive(Clone, Copy)]
+pub(super) struct TransactionCommit {
+    pub sent_at: Instant,
+    /// The store's revision after it.
+    pub revision: Revision,
+}
+
+impl MembershipSlot {
+    pub(super) fn pending_change(&self) -> Option<PendingChange> {
+        self.membership
+            .view()
+            .want
+            .map(|(pending_change, _)| pending_change)
+    }
+
+    /// See [`Membership::hear`].
+    fn apply_pending_change(&mut self, pending: RosterChange) -> bool {
+        let is_new = self.membership.hear(pending.pending_change, pending.revision);
+        if self.membership.view().want == Some((pending.pending_change, pending.revision)) {
+            self.raisers.pending = pending.raised_by;
+        }
+        is_new
+    }
+
+    /// Drops the raisers that the seat has no use for after a new view. A token can come again after a reset.
+    fn update_raisers(&mut self, of_highest: RaisedBy) {
+        self.raisers.pending = self.pending_change().and(of_highest);
+        if !self.membership.has_own() && self.membership.proposed_token().is_none() {
+            self.raisers.own = None;
+        }
+    }
+}
+
+impl MembershipTable {
+    pub(super) fn new(registration: Rc<Registration>, floors: Floors) -> MembershipTable {
+        MembershipTable {
+            registration,
+            floors,
+            slots: HashMap::new(),
+            due_queue: BTreeSet::new(),
+            leaves: LazyLeaves::default(),
+            waiting: BTreeSet::new(),
+            round_trip: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn slot(&self, id: ResourceId) -> &MembershipSlot {
+        &self.slots[&id]
+    }
+
+    pub(super) fn join(
+        &mut self,
+        name: Arc<str>,
+        purpose: JoinPurpose,
+        raised_by: RaisedBy,
+        waiter: JoinWaiter,
+    ) {
+        let (id, slot) = self.attach_waiter(name, Some(purpose.format), waiter);
+        slot.raisers.own = raised_by;
+        slot.membership.join_for(purpose);
+        self.schedule(id, Duration::ZERO);
+    }
+
+    pub(super) fn conclude(
+        &mut self,
+        name: Arc<str>,
+        own: Option<RequestedChange>,
+        audit: Option<ResetAudit>,
+        raised_by: RaisedBy,
+        waiter: JoinWaiter,
+    ) {
+        let format = own.map(|own| own.level().format);
+        let (id, slot) = self.attach_waiter(name, format, waiter);
+        slot.audit = audit.or(slot.audit.take());
+        slot.raisers.add_own(raised_by);
+        slot.membership.conclude_change(own);
+        // The users have heard of the want when this gate has. If they leave first, its next transaction joins.
+        let wait = match std::mem::take(&mut slot.wrote_pending_change) {
+            true => self.round_trip / 8,
+            false => Duration::ZERO,
+        };
+        self.schedule(id, wait);
+    }
+
+    fn attach_waiter(
+        &mut self,
+        name: Arc<str>,
+        format: Option<TokenFormat>,
+        waiter: JoinWaiter,
+    ) -> (ResourceId, &mut MembershipSlot) {
+        let id = ResourceId::of(&name);
+        self.leaves.remove(id);
+        let slot = self.slots.entry(id).or_insert_with(|| MembershipSlot {
+            name,
+            audit: None,
+            raisers: ResourceRaisers::default(),
+            membership: Membership::default(),
+            format: TokenFormat::Integer,
+            wrote_pending_change: false,
+            waiter: None,
+            due: None,
+            pause: PAUSE_MIN,
+        });
+        slot.format = format.unwrap_or(slot.format);
+        // A read that is under way would delay the answer to news.
+        let pause = (4 * self.round_trip).clamp(PAUSE_MIN, PAUSE_MAX);
+        (slot.waiter, slot.pause) = (Some(waiter), pause);
+        (id, slot)
+    }
+
+    pub(super) fn announce(&mut self, name: &str, level: MarkLevel, raised_by: RaisedBy) {
+        let id = ResourceId::of(name);
+        let Some(slot) = self.slots.get_mut(&id) else {
+            return;
+        };
+        slot.raisers.add_own(raised_by);
+        slot.membership.announce(level);
+        slot.format = level.format;
+        // Most drains are so short that one transaction does it all.
+        let wait = if slot.membership.is_joined() {
+            DRAIN_USUAL
+        } else {
+            Duration::ZERO
+        };
+        self.schedule(id, wait);
+    }
+
+    pub(super) fn leave(&mut self, id: ResourceId) {
+        if let Some(slot) = self.slots.get_mut(&id).filter(|slot| slot.membership.is_joined()) {
+            slot.membership.leave();
+            match slot.pending_change() {
+                Some(_) => self.schedule(id, Duration::ZERO),
+                None => self.leaves.add(id),
+            }
+        }
+    }
+
+    /// Takes the news of the other tasks.
+    pub(super) fn process_events(&mut self) {
+        let changed_resources = std::mem::take(&mut self.registration.roster.borrow_mut().changed_resources);
+        for id in changed_resources {
+            self.forward_pending_change(id);
+            let is_over = !self
+                .registration
+                .roster
+                .borrow()
+                .pending_changes
+                .contains_key(&id);
+            if is_over && self.waiting.contains(&id) {
+                // The new holder's gate joins in the transaction that reads the outcome.
+                if let Some(slot) = self.slots.get_mut(&id).filter(|slot| slot.membership.has_own()) {
+                    slot.membership.conclude(None);
+                }
+                self.schedule(id, Duration::ZERO);
+            } else if !is_over && self.leaves.remove(id) {
+                self.schedule(id, Duration::ZERO);
+            }
+        }
+        if self.registration.needs_recheck.take() {
+            for id in self.waiting.clone() {
+                self.schedule(id, Duration::ZERO);
+            }
+        }
+    }
+
+    /// Tells the seat and its fence of the latest want.
+    fn forward_pending_change(&mut self, id: ResourceId) {
+        let Some(slot) = self.slots.get_mut(&id) else {
+            return;
+        };
+        let known = self
+            .registration
+            .roster
+            .borrow()
+            .pending_changes
+            .get(&id)
+            .cloned();
+        let is_new = known.is_some_and(|pending| slot.apply_pending_change(pending));
+        if let Some((pending_change, _)) = slot
+            .membership
+            .view()
+            .want
+            .filter(|_| is_new || slot.membership.is_joined())
+            && let Some(keeper) = self.registration.keeper()
+        {
+            keeper.on_pending_change(&slot.name, pending_change, slot.raisers.pending.clone());
+        }
+    }
+
+    fn schedule(&mut self, id: ResourceId, wait: Duration) {
+        let (Some(slot), at) = (self.slots.get_mut(&id), Instant::now() + wait) else {
+            return;
+        };
+        if slot.due.is_none_or(|due| at < due) {
+            if let Some(due) = slot.due.replace(at) {
+                self.due_queue.remove(&(due, id));
+            }
+            self.due_queue.insert((at, id));
+        }
+    }
+
+    /// When the next seat is due that somebody waits for.
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        self.due_queue.first().map(|(at, _)| *at)
+    }
+
+    /// How many seats are due, as far as that matters for the pace.
+    pub(super) fn count_due(&self, now: Instant) -> usize {
+        self.due_queue
+            .iter()
+            .take(FULL_BATCH)
+            .take_while(|(at, _)| *at <= now)
+            .count()
+    }
+
+    /// Takes the next seat that only deletes its use. The caller must answer as after [`MembershipTable::next`].
+    pub(super) fn next_leave(&mut self) -> Option<ResourceId> {
+        loop {
+            let id = self.leaves.pop()?;
+            if matches!(self.take_plan(id), PlannedStep::Do(acts) if acts == [PlannedOp::Unuse]) {
+                return Some(id);
+            }
+            self.schedule(id, Duration::ZERO);
+        }
+    }
+
+    /// Takes the want that a leave has found. The mark is the one that the gate has used.
+    pub(super) fn apply_leave_outcome(
+        &mut self,
+        id: ResourceId,
+        mut outcome: ResourceOutcome,
+        commit: TransactionCommit,
+    ) {
+        outcome.view.mark = self.slot(id).membership.view().mark;
+        self.apply_outcome(id, outcome, commit);
+    }
+
+    fn take_plan(&mut self, id: ResourceId) -> PlannedStep {
+        self.leaves.remove(id);
+        if let Some(due) = self.slots.get_mut(&id).and_then(|slot| slot.due.take()) {
+            self.due_queue.remove(&(due, id));
+        }
+        self.with_membership(id, |membership, context| membership.plan(context))
+    }
+
+    /// Takes the next seat that is due, with its acts. Without acts it only reads. The caller must answer with
+    /// [`MembershipTable::apply_outcome`], [`MembershipTable::retry`] or [`MembershipTable::fail`] before anything else changes the seat.
+    pub(super) fn next(&mut self, now: Instant) -> Option<(ResourceId, Vec<PlannedOp>)> {
+        loop {
+            let (_, id) = *self.due_queue.first().filter(|(at, _)| *at <= now)?;
+            match self.take_plan(id) {
+                PlannedStep::Do(acts) => return Some((id, acts)),
+                PlannedStep::Wait => return Some((id, Vec::new())),
+                PlannedStep::Rest => self.drop_if_empty(id),
+            }
+        }
+    }
+
+    /// The seat's acts had no effect.
+    pub(super) fn retry(&mut self, id: ResourceId) {
+        self.schedule(id, Duration::ZERO);
+    }
+
+    /// Takes the view after a transaction.
+    pub(super) fn apply_outcome(
+        &mut self,
+        id: ResourceId,
+        outcome: ResourceOutcome,
+        commit: TransactionCommit,
+    ) {
+        let ResourceOutcome {
+            view,
+            before,
+            raised_by,
+        } = outcome;
+        let is_own_work =
+            |at: Revision| at == commit.revision && self.slot(id).membership.proposed_token().is_some();
+        let has_raised = view.mark.is_some_and(|(_, at)| is_own_work(at));
+        let wrote_pending_change = view.want.is_some_and(|(_, at)| is_own_work(at));
+        if view.want.is_none()
+            && let Entry::Occupied(known) = self.registration.roster.borrow_mut().pending_changes.entry(id)
+            && known.get().revision <= commit.revision
+        {
+            known.remove();
+        }
+        let join_result = self.with_membership(id, |membership, context| membership.see(view, context));
+        self.slots
+            .entry(id)
+            .and_modify(|slot| slot.update_raisers(raised_by.clone()));
+        if let Some(join_result) = join_result {
+            self.slots
+                .entry(id)
+                .and_modify(|slot| slot.wrote_pending_change = wrote_pending_change);
+            let reply = JoinResponse {
+                join_result,
+                sent_at: commit.sent_at,
+                has_raised,
+                wrote_pending_change,
+                before: before.map(|level| level.token),
+                has_dropped_reset: self.slot(id).membership.has_dropped_reset(),
+                raised_by,
+            };
+            self.notify_waiter(id, Ok(reply));
+        }
+        self.forward_pending_change(id);
+        match self.with_membership(id, |membership, context| membership.plan(context)) {
+            PlannedStep::Do(_) => self.schedule(id, Duration::ZERO),
+            PlannedStep::Wait => self.wait(id),
+            PlannedStep::Rest => self.drop_if_empty(id),
+        }
+    }
+
+    /// Nothing is known of the seat's acts.
+    pub(super) fn fail(&mut self, id: ResourceId, error: &LedgerError) {
+        let Some(slot) = self.slots.get_mut(&id) else {
+            return;
+        };
+        slot.membership.fail();
+        if slot.membership.is_joined() {
+            self.schedule(id, Backoff::jittered(PAUSE_MAX));
+        } else {
+            self.leaves.add(id);
+        }
+        self.notify_waiter(id, Err(error.clone()));
+    }
+
+    /// The seat's acts were carried out, but its view can't be read.
+    pub(super) fn fail_unreadable(&mut self, id: ResourceId, error: &LedgerError) {
+        if self
+            .slots
+            .get(&id)
+            .is_some_and(|slot| slot.waiter.is_none() && !slot.membership.is_joined())
+        {
+            // It has left.
+            self.slots.remove(&id);
+        } else {
+            self.fail(id, error);
+        }
+    }
+
+    fn notify_waiter(&mut self, id: ResourceId, response: Result<JoinResponse, LedgerError>) {
+        let Some(slot) = self.slots.get_mut(&id) else {
+            return;
+        };
+        if self.waiting.remove(&id) {
+            self.registration
+                .group_state
+                .wait_reasons
+                .lock()
+                .remove(&slot.name);
+        }
+        if let Some(on_response) = slot.waiter.take().and_then(|mut waiter| waiter.0.take()) {
+            on_response(response);
+        }
+    }
+
+    /// News usually ends the wait. The view is read again in case none comes.
+    fn wait(&mut self, id: ResourceId) {
+        let Some(slot) = self.slots.get_mut(&id) else {
+            return;
+        };
+        let pause = if slot.membership.has_own() {
+            slot.pause
+        } else {
+            PAUSE_MAX
+        };
+        slot.pause = (2 * pause).min(PAUSE_MAX);
+        let why = why_waiting(&self.registration, &slot.name, slot.membership.view());
+        self.registration
+            .group_state
+            .wait_reasons
+            .lock()
+            .insert(Arc::clone(&slot.name), why);
+        self.waiting.insert(id);
+        self.schedule(id, pause);
+    }
+
+    fn drop_if_empty(&mut self, id: ResourceId) {
+        if self.slots.get(&id).is_some_and(|slot| slot.membership.is_empty())
+            && let Some(due) = self.slots.remove(&id).and_then(|slot| slot.due)
+        {
+            self.due_queue.remove(&(due, id));
+        }
+    }
+
+    fn with_membership<T>(
+        &mut self,
+        id: ResourceId,
+        work: impl FnOnce(&mut Membership, &PlanContext<'_>) -> T,
+    ) -> T {
+        let (registration, slot) = (
+            &*self.registration,
+            self.slots.get_mut(&id).expect("a seat that is due has its place"),
+        );
+        let (name, has_own) = (
+            &*slot.name,
+            slot.membership.has_own() || slot.membership.proposed_token().is_some(),
+        );
+        // The new holder's login looks for old sessions. A gate that only waits with it must not be faster.
+        let tolerated = || match has_own
+            || registration
+                .keeper()
+                .is_some_and(|keeper| keeper.has_waiters(name))
+        {
+            true => RaiseWait::Unchecked,
+            false => RaiseWait::Over,
+        };
+        let is_settled = |id: GateId| {
+            let wait = registration
+                .roster
+                .borrow()
+                .gates
+                .get(&id)
+                .and_then(|gate| registration.wait_for(gate, Some(name)));
+            wait.is_some_and(|wait| wait <= tolerated())
+        };
+        let context = PlanContext {
+            me: registration.id,
+            floor: self
+                .floors
+                .floor_for(name, slot.format)
+                .map(|floor| floor.mark.token),
+            is_held: lost::is_blocked(registration, name, RaiseWait::Over)
+                && lost::is_blocked(registration, name, tolerated()),
+            is_retired: &|id| registration.roster.borrow().has_ended(id),
+            is_settled: &is_settled,
+        };
+        work(&mut slot.membership, &context)
+    }
+}
+
+/// The gates that a change waits for, in words.
+pub(super) fn why_waiting(registration: &Registration, name: &str, view: &ResourceView) -> String {
+    const SHOWN_MAX: usize = 3;
+    let roster = registration.roster.borrow();
+    let unrecorded = registration.unrecorded_users(&roster, Some(name), RaiseWait::Over);
+    let resetter = view.want.and_then(|(pending_change, _)| match pending_change {
+        PendingChange::Reset(_, by) if by != registration.id && view.others.is_empty() => Some(by),
+        PendingChange::Reset(..) | PendingChange::Raise(_) => None,
+    });
+    let gates: Vec<GateId> = view
+        .others
+        .iter()
+        .copied()
+        .chain(unrecorded.filter(|id| !view.others.contains(id)))
+        .chain(resetter)
+        .collect();
+    let describe = |id: &GateId| {
+        let Some(gate) = roster.gates.get(id) else {
+            return format!("gate {id}");
+        };
+        let unclean_run = gate.unclean_run.as_ref().zip(registration.keeper());
+        let why = unclean_run
+            .and_then(|(unclean_run, keeper)| unclean_run.why(Some(name), keeper.orphans(), Instant::now()));
+        let why = why.as_deref().unwrap_or("its writes may still take effect");
+        let state = match gate.value.state {
+            RegistrationState::Active if Some(*id) == resetter => "resets the resource".to_owned(),
+            RegistrationState::Active | RegistrationState::Stopped => {
+                "has not finished its older writes".to_owned()
+            }
+            RegistrationState::Ended | RegistrationState::Retired if gate.value.uses_all => {
+                return format!("{}: {why}", gate.value.who);
+            }
+            RegistrationState::Ended | RegistrationState::Retired => {
+                format!("has not stopped cleanly, and {why}")
+            }
+        };
+        format!("gate {id} ({}) {state}", gate.value.who)
+    };
+    let mut parts: Vec<String> = gates.iter().take(SHOWN_MAX).map(describe).collect();
+    if gates.len() > SHOWN_MAX {
+        parts.push(format!("{} more gates", gates.len() - SHOWN_MAX));
+    }
+    parts.extend(lost::wait_for(registration, name).map(|(_, why)| why));
+    parts.join("; ")
+}
+
+const DRAIN_USUAL: Duration = Duration::from_millis(50);
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(1);

@@ -1,0 +1,154 @@
+//! What the tasks of one membership share.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::Instant;
+
+use tokio::sync::{Notify, Semaphore};
+
+use super::handle::GroupState;
+use super::renewal_gaps::RenewalGaps;
+use super::roster::{Roster, RosterGate};
+use super::values::{LostSessionValue, RegistrationState};
+use crate::base::clock::boot_now;
+use crate::decide::membership::GateId;
+use crate::decide::proof::{OrphanedSession, ProbeSync, RaiseWait};
+use crate::decide::rules::ForgetPolicy;
+use crate::marks::ledger::KeeperHandle;
+use crate::marks::ledger::etcd::cluster::EtcdCluster;
+use crate::marks::ledger::etcd::term::OwnerTerm;
+
+pub(super) struct Registration {
+    pub cluster: Arc<EtcdCluster>,
+    pub group_state: Arc<GroupState>,
+    pub id: GateId,
+    pub term: Arc<OwnerTerm>,
+    pub roster: RefCell<Roster>,
+    pub renewal_gaps: Cell<RenewalGaps>,
+    pub keeper: RefCell<Option<Weak<dyn KeeperHandle>>>,
+    /// This gate's cases for the lost sessions in the roster.
+    pub lost_orphans: RefCell<HashMap<LostSessionId, LostSessionState>>,
+    /// This gate's lost sessions that the others are to look for, by their numbers.
+    pub own_lost: RefCell<HashMap<u64, LostSessionValue>>,
+    pub forgetting: RefCell<Arc<ForgetPolicy>>,
+    /// The revision of the floors in the latest listing.
+    pub floors_listed: Cell<i64>,
+    /// A wait for another gate may have ended.
+    pub needs_recheck: Cell<bool>,
+    /// Wakes the writer.
+    pub wake_writer: Notify,
+    /// Limits the transactions beside the writer's.
+    pub side_transactions: Semaphore,
+}
+
+/// The gate of a lost session, and its number there.
+pub(super) type LostSessionId = (GateId, u64);
+
+/// What this gate knows of a lost session.
+#[derive(Clone)]
+pub(super) struct LostSessionState {
+    pub orphan: Arc<OrphanedSession>,
+    pub agreement: ProbeSync,
+}
+
+impl Registration {
+    pub(super) fn new(
+        cluster: &Arc<EtcdCluster>,
+        group_state: &Arc<GroupState>,
+        id: GateId,
+        term: &Arc<OwnerTerm>,
+    ) -> Registration {
+        Registration {
+            cluster: Arc::clone(cluster),
+            group_state: Arc::clone(group_state),
+            id,
+            term: Arc::clone(term),
+            roster: RefCell::default(),
+            renewal_gaps: Cell::new(RenewalGaps::new(term.lease.ttl, boot_now())),
+            keeper: RefCell::default(),
+            lost_orphans: RefCell::default(),
+            own_lost: RefCell::default(),
+            forgetting: RefCell::default(),
+            floors_listed: Cell::new(0),
+            needs_recheck: Cell::new(false),
+            wake_writer: Notify::new(),
+            side_transactions: Semaphore::new(16),
+        }
+    }
+
+    pub(super) fn keeper(&self) -> Option<Arc<dyn KeeperHandle>> {
+        self.keeper.borrow().as_ref()?.upgrade()
+    }
+
+    pub(super) fn reconsider(&self) {
+        self.needs_recheck.set(true);
+        self.wake_writer.notify_one();
+    }
+
+    /// How many running gates are older than this one. The oldest does the work that one gate is enough for.
+    pub(super) fn rank(&self) -> Option<usize> {
+        self.roster
+            .borrow()
+            .running()
+            .iter()
+            .position(|id| *id == self.id)
+    }
+
+    /// How long a change of a resource has to wait for a gate that has ended. `None` while it runs.
+    pub(super) fn wait_for(&self, gate: &RosterGate, name: Option<&str>) -> Option<RaiseWait> {
+        match (gate.value.state, gate.unclean_run.as_ref().zip(self.keeper())) {
+            (RegistrationState::Active, _) => None,
+            #[cfg(fence_mistakes)]
+            (RegistrationState::Retired, _) if crate::mistakes::makes("no-wait-after-retiring") => {
+                Some(RaiseWait::Over)
+            }
+            (RegistrationState::Stopped, _) => Some(RaiseWait::Over),
+            (RegistrationState::Ended | RegistrationState::Retired, None) => Some(RaiseWait::Proof),
+            (RegistrationState::Ended | RegistrationState::Retired, Some((unclean_run, keeper))) => {
+                Some(unclean_run.wait(name, keeper.orphans(), Instant::now()))
+            }
+        }
+    }
+
+    /// Whether a gate may still write this resource without a recorded use. A wait up to `tolerated` counts as over.
+    pub(super) fn is_blocked(&self, name: Option<&str>, tolerated: RaiseWait) -> bool {
+        let roster = self.roster.borrow();
+        roster.listed_at == 0 || self.unrecorded_users(&roster, name, tolerated).next().is_some()
+    }
+
+    /// The gates of [`Registration::is_blocked`]. An owner that was active alone has recorded no uses. And a gate that doesn't
+    /// run can't tell under which name it has used a resource before a rename.
+    pub(super) fn unrecorded_users(
+        &self,
+        roster: &Roster,
+        name: Option<&str>,
+        tolerated: RaiseWait,
+    ) -> impl Iterator<Item = GateId> {
+        let is_renamed = move || {
+            name.zip(self.keeper())
+                .is_some_and(|(name, keeper)| keeper.is_new_name(name))
+        };
+        let users = roster.gates.iter().filter(move |(id, gate)| {
+            match **id != self.id && !roster.runs(**id) && is_renamed() {
+                true => self.may_write(gate, None, tolerated),
+                false => gate.value.uses_all && self.may_write(gate, name, tolerated),
+            }
+        });
+        users.map(|(id, _)| *id)
+    }
+
+    /// See [`crate::marks::ledger::GroupLedger::has_unsettled_gate`].
+    pub(super) fn has_unsettled_gate(&self) -> bool {
+        let roster = self.roster.borrow();
+        let mut gone = roster
+            .gates
+            .iter()
+            .filter(|(id, _)| **id != self.id && !roster.runs(**id));
+        gone.any(|(_, gate)| self.may_write(gate, None, RaiseWait::Unchecked))
+    }
+
+    fn may_write(&self, gate: &RosterGate, name: Option<&str>, tolerated: RaiseWait) -> bool {
+        self.wait_for(gate, name).is_none_or(|wait| wait > tolerated)
+    }
+}

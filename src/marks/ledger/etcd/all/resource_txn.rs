@@ -1,0 +1,273 @@
+//! Turns the acts for one resource into a transaction of etcd, and its answer into a view.
+
+use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, Txn, TxnOp, TxnOpResponse};
+
+use super::raisers::ResourceRaisers;
+use super::values::{
+    LOST, none_newer, order_prefix, read_level, read_pending_change, revision_is, write_level,
+    write_pending_change,
+};
+use crate::decide::membership::{GateId, MarkLevel, PendingChange, PlannedOp, ResourceView, TxnCondition};
+use crate::decide::owner::Revision;
+use crate::decide::proof::ResourceId;
+use crate::marks::ledger::RaisedBy;
+use crate::marks::ledger::etcd::EtcdOpenError;
+use crate::marks::ledger::etcd::cluster::ranges_read;
+use crate::marks::ledger::etcd::raisers::read_raiser;
+use crate::marks::ledger::etcd::values::{PrefixKeys, prefix_range_end};
+
+/// One resource, as one gate writes it.
+pub(super) struct ResourceTxn<'s> {
+    pub keys: &'s PrefixKeys,
+    pub name: &'s str,
+    pub id: ResourceId,
+    pub me: GateId,
+    /// The revision of the floors that the acts rest on.
+    pub floors: Revision,
+    /// The revision up to which the acts rest on all lost sessions.
+    pub lost_at: i64,
+    /// The number and the value of the entry for [`PlannedOp::Audit`].
+    pub audit: Option<(u64, Vec<u8>)>,
+    pub raisers: ResourceRaisers,
+}
+
+/// What etcd has answered for one resource.
+#[derive(Default)]
+pub(super) struct ResourceOutcome {
+    pub view: ResourceView,
+    /// The mark that an offer has raised.
+    pub before: Option<MarkLevel>,
+    /// The origin of the view's want, or of its mark if there is no want.
+    pub raised_by: RaisedBy,
+}
+
+impl<'s> ResourceTxn<'s> {
+    /// For a look at a resource in which this gate counts like the others.
+    pub(super) fn for_non_member(keys: &'s PrefixKeys, name: &'s str) -> ResourceTxn<'s> {
+        ResourceTxn {
+            keys,
+            name,
+            id: ResourceId::of(name),
+            // No gate has this id.
+            me: GateId(0),
+            floors: Revision(0),
+            lost_at: 0,
+            audit: None,
+            raisers: ResourceRaisers::default(),
+        }
+    }
+
+    /// Carries the acts out, and reads the view after them. A branch that writes the mark knows its view from its
+    /// tests, and reads none: each read makes etcd's work on a raise longer.
+    pub(super) fn operation(&self, acts: &[PlannedOp]) -> TxnOp {
+        match conditional_write(acts) {
+            Some(conditional) => self.conditional_operation(&conditional),
+            None => TxnOp::txn(Txn::new().and_then(self.branch(acts))),
+        }
+    }
+
+    fn conditional_operation(&self, conditional: &ConditionalWrite<'_>) -> TxnOp {
+        let mut then = self.branch(conditional.then);
+        if conditional
+            .tests
+            .iter()
+            .any(|test| matches!(test, TxnCondition::MarkBetween(..)))
+        {
+            then.insert(0, TxnOp::get(self.keys.mark(self.name), None));
+        }
+        let tested = Txn::new().when(self.comparisons(conditional.tests, conditional.then));
+        TxnOp::txn(tested.and_then(then).or_else(self.branch(conditional.otherwise)))
+    }
+
+    fn branch(&self, acts: &[PlannedOp]) -> Vec<TxnOp> {
+        if let Some(conditional) = conditional_write(acts) {
+            return vec![self.conditional_operation(&conditional)];
+        }
+        let mut operations = self.acts(acts);
+        if written_mark(acts).is_none() {
+            let uses = GetOptions::new().with_prefix().with_keys_only();
+            operations.extend([
+                TxnOp::get(self.keys.mark(self.name), None),
+                TxnOp::get(self.keys.pending_change(self.id), None),
+                TxnOp::get(self.keys.usage_prefix(self.id), Some(uses)),
+            ]);
+        }
+        operations
+    }
+
+    /// Reads the answer to [`ResourceTxn::operation`] in the transaction of this revision.
+    pub(super) fn read(
+        &self,
+        mut acts: &[PlannedOp],
+        mut response: Option<TxnOpResponse>,
+        revision: Revision,
+    ) -> Result<ResourceOutcome, EtcdOpenError> {
+        let mismatch = || EtcdOpenError::Failed("etcd's answer doesn't fit the request".to_owned());
+        let reads: Vec<Vec<KeyValue>> = loop {
+            let Some(TxnOpResponse::Txn(taken)) = response else {
+                return Err(mismatch());
+            };
+            if let Some(conditional) = conditional_write(acts) {
+                acts = if taken.succeeded() {
+                    conditional.then
+                } else {
+                    conditional.otherwise
+                };
+            }
+            if conditional_write(acts).is_none() {
+                break ranges_read(&taken).collect();
+            }
+            response = taken.op_responses().pop();
+        };
+        if let Some(level) = written_mark(acts) {
+            let view = ResourceView {
+                mark: Some((level, revision)),
+                is_user: acts.contains(&PlannedOp::Use),
+                ..ResourceView::default()
+            };
+            return Ok(ResourceOutcome {
+                view,
+                before: reads.iter().flatten().next().map(read_level).transpose()?,
+                raised_by: self.raisers.of(level, acts).cloned(),
+            });
+        }
+        let [mark, pending_change, uses] = reads.try_into().map_err(|_| mismatch())?;
+        let at = |kv: &KeyValue| Revision(kv.mod_revision());
+        let mut view = ResourceView::default();
+        if let Some(kv) = mark.first() {
+            view.mark = Some((read_level(kv)?, at(kv)));
+        }
+        if let Some(kv) = pending_change.first() {
+            view.want = Some((read_pending_change(kv)?.0, at(kv)));
+        }
+        for kv in &uses {
+            match self.keys.parse_usage_key(kv.key()).ok_or_else(mismatch)? {
+                (_, gate) if gate == self.me => view.is_user = true,
+                (_, gate) => view.others.push(gate),
+            }
+        }
+        let highest = pending_change.first().or(mark.first());
+        Ok(ResourceOutcome {
+            view,
+            before: None,
+            raised_by: highest.and_then(|kv| read_raiser(kv.value())),
+        })
+    }
+
+    fn comparisons(&self, tests: &[TxnCondition], then: &[PlannedOp]) -> Vec<Compare> {
+        let audit = self.audit.as_ref().filter(|_| then.contains(&PlannedOp::Audit));
+        let is_free = audit.map(|(number, _)| revision_is(self.keys.audit(*number), 0));
+        // etcd stops at the first comparison that fails, and those of ranges cost most.
+        let (ranges, keys): (Vec<TxnCondition>, Vec<TxnCondition>) =
+            tests.iter().partition(|test| **test == TxnCondition::NoOthers);
+        keys.into_iter()
+            .chain(ranges)
+            .flat_map(|test| self.test(test))
+            .chain(is_free)
+            .collect()
+    }
+
+    fn acts(&self, acts: &[PlannedOp]) -> Vec<TxnOp> {
+        acts.iter().map(|act| self.act(act, acts)).collect()
+    }
+
+    /// One of `acts`.
+    fn act(&self, act: &PlannedOp, acts: &[PlannedOp]) -> TxnOp {
+        let raiser = |level| self.raisers.of(level, acts).map(|record| &**record);
+        let (keys, audit) = (self.keys, || self.audit.clone().expect("a reset has its entry"));
+        match act {
+            PlannedOp::If(tests, then, otherwise) => {
+                let when = self.comparisons(tests, then);
+                TxnOp::txn(
+                    Txn::new()
+                        .when(when)
+                        .and_then(self.acts(then))
+                        .or_else(self.acts(otherwise)),
+                )
+            }
+            PlannedOp::Use => TxnOp::put(keys.usage_record(self.id, self.me), "", None),
+            PlannedOp::Unuse => TxnOp::delete(keys.usage_record(self.id, self.me), None),
+            PlannedOp::Clear(gate) => TxnOp::delete(keys.usage_record(self.id, *gate), None),
+            PlannedOp::Mark(level) => {
+                TxnOp::put(keys.mark(self.name), write_level(*level, raiser(*level)), None)
+            }
+            PlannedOp::Audit => TxnOp::put(keys.audit(audit().0), audit().1, None),
+            PlannedOp::Want(pending_change) => {
+                let raised_by = match *pending_change {
+                    PendingChange::Raise(level) => raiser(level),
+                    PendingChange::Reset(..) => None,
+                };
+                TxnOp::put(
+                    keys.pending_change(self.id),
+                    write_pending_change(self.name, *pending_change, raised_by),
+                    None,
+                )
+            }
+            PlannedOp::Unwant => TxnOp::delete(keys.pending_change(self.id), None),
+        }
+    }
+
+    fn test(&self, test: TxnCondition) -> Vec<Compare> {
+        let (keys, mark) = (self.keys, || self.keys.mark(self.name));
+        match test {
+            TxnCondition::MarkIs(revision) => vec![revision_is(mark(), revision.0)],
+            TxnCondition::MarkBetween(format, least, above) => vec![
+                Compare::value(mark(), CompareOp::Greater, order_prefix(format, least)),
+                Compare::value(mark(), CompareOp::Less, order_prefix(format, above)),
+            ],
+            TxnCondition::WantIs(revision) => vec![revision_is(keys.pending_change(self.id), revision.0)],
+            #[cfg(fence_mistakes)]
+            TxnCondition::NoOthers if crate::mistakes::makes("raise-ignores-users") => Vec::new(),
+            TxnCondition::NoOthers => {
+                // A comparison holds for all keys of its range, and takes an empty range for a missing key.
+                let (all, own) = (keys.usage_prefix(self.id), keys.usage_record(self.id, self.me));
+                let end = prefix_range_end(all.as_bytes());
+                vec![
+                    revision_is(format!("{own}\0"), 0).with_range(end),
+                    revision_is(all, 0).with_range(own),
+                    // A gate may have left a lost session in the place of its use.
+                    none_newer(keys.at(LOST), self.lost_at),
+                ]
+            }
+            TxnCondition::FloorsAreKnown => vec![revision_is(keys.floors(), self.floors.0)],
+        }
+    }
+}
+
+/// Tests on which a write of the mark depends.
+struct ConditionalWrite<'a> {
+    tests: &'a [TxnCondition],
+    then: &'a [PlannedOp],
+    otherwise: &'a [PlannedOp],
+}
+
+fn conditional_write(acts: &[PlannedOp]) -> Option<ConditionalWrite<'_>> {
+    let [PlannedOp::If(tests, then, otherwise)] = acts else {
+        return None;
+    };
+    let may_write = |acts: &[PlannedOp]| written_mark(acts).is_some() || conditional_write(acts).is_some();
+    (may_write(then) || may_write(otherwise)).then_some(ConditionalWrite {
+        tests,
+        then,
+        otherwise,
+    })
+}
+
+/// The mark that these acts write. After that there is no want, and no other user.
+fn written_mark(acts: &[PlannedOp]) -> Option<MarkLevel> {
+    acts.iter().find_map(|act| match act {
+        PlannedOp::Mark(level) => Some(*level),
+        _ => None,
+    })
+}
+
+/// Whether the acts may add to the audit trail.
+pub(super) fn audits(acts: &[PlannedOp]) -> bool {
+    acts.iter()
+        .any(|act| matches!(act, PlannedOp::If(_, then, _) if then.contains(&PlannedOp::Audit)))
+}
+
+/// About how many bytes the acts for this resource add to a request, with an entry for the audit trail.
+pub(super) fn bytes(name: &str) -> usize {
+    14 * name.len() + 3072
+}

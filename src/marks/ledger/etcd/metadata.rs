@@ -1,0 +1,151 @@
+//! The memos in etcd, each in a key `memo:NAME`. Their requests share the agent's thread and connections, but change
+//! nothing of what the agent knows about etcd.
+
+use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
+
+use etcd_client::{Compare, CompareOp, GetOptions, Txn, TxnOp, TxnResponse};
+use serde::de::DeserializeOwned;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::task::JoinHandle;
+
+use super::cluster::{EtcdCluster, EtcdResponse as _, keys_read};
+use super::error::EtcdError;
+use super::history::KnownHistory;
+use super::pages::EtcdReadError;
+use super::prefix_state::PrefixState;
+use super::settings::{DEADLINE, EtcdLedgerSettings};
+use super::values::PrefixKeys;
+use super::{EtcdOpenError, spawn};
+use crate::marks::ledger::metadata::{
+    MetadataBackend, MetadataBackendError, MetadataEntries, MetadataList, MetadataStore, decode,
+};
+use crate::marks::ledger::{FoundId, MarksId};
+
+struct EtcdMetadata {
+    keys: PrefixKeys,
+    /// [`MetadataStore`] makes one request at a time.
+    requests: UnboundedSender<(Txn, SyncSender<Result<TxnResponse, EtcdError>>)>,
+}
+
+/// The memos, and what starts their task on the agent's thread. The task ends with that thread.
+pub(super) fn open(cluster: Arc<EtcdCluster>) -> (MetadataStore, impl FnOnce() -> JoinHandle<()> + Send) {
+    let (requests, mut queue) = unbounded_channel();
+    let keys = cluster.keys.clone();
+    let metadata = MetadataStore::with_backend(EtcdMetadata { keys, requests });
+    let start = move || {
+        tokio::task::spawn_local(async move {
+            while let Some((transaction, reply)) = queue.recv().await {
+                let _gone = reply.send(Box::pin(transact(&cluster, &transaction)).await);
+            }
+        })
+    };
+    (metadata, start)
+}
+
+/// The memos of a prefix, for a program without an agent. Their thread ends when they are dropped.
+pub(crate) fn open_metadata(settings: EtcdLedgerSettings) -> Result<MetadataStore, EtcdOpenError> {
+    settings.check()?;
+    let (metadata, start) = open(Arc::new(EtcdCluster::new(settings)));
+    spawn(|| async move { drop(start().await) })?;
+    Ok(metadata)
+}
+
+/// All memos at one revision.
+pub(super) async fn all(cluster: &EtcdCluster, revision: i64) -> Result<MetadataEntries, EtcdOpenError> {
+    let mut all = MetadataEntries::new();
+    for list in MetadataList::ALL {
+        all.insert(list, read(cluster, list, revision).await?);
+    }
+    Ok(all)
+}
+
+/// Refuses a prefix without the marks of this id.
+pub(super) async fn check_id(
+    cluster: &EtcdCluster,
+    prefix_state: &PrefixState,
+    id: &MarksId,
+) -> Result<(), EtcdReadError> {
+    let found = match prefix_state.marker {
+        None => FoundId::NoMarks,
+        Some(_) => FoundId::of(read(cluster, MetadataList::Id, prefix_state.origin.revision).await?),
+    };
+    let prefix = &cluster.settings.prefix;
+    let refusal = |wrong| EtcdOpenError::Settings(format!("the prefix {prefix} in etcd: {wrong}"));
+    Ok(id.check(found).map_err(refusal)?)
+}
+
+async fn read<T: DeserializeOwned>(
+    cluster: &EtcdCluster,
+    list: MetadataList,
+    revision: i64,
+) -> Result<Vec<T>, EtcdReadError> {
+    let key = key(&cluster.keys, list);
+    let response = cluster
+        .get(&*key, Some(GetOptions::new().with_revision(revision)))
+        .await?;
+    let entries = decode(&key, response.kvs().first().map(etcd_client::KeyValue::value));
+    Ok(entries.map_err(|error| EtcdOpenError::Failed(error.to_string()))?)
+}
+
+async fn transact(cluster: &EtcdCluster, transaction: &Txn) -> Result<TxnResponse, EtcdError> {
+    let mut failure = EtcdError::Busy;
+    for at in cluster.members_in_order() {
+        let before = cluster.history.lock().latest();
+        let request = cluster.request_unchecked(at, DEADLINE, async |mut client| {
+            client.txn(transaction.clone()).await
+        });
+        failure = match request.await {
+            Ok(response) => match KnownHistory::allows(before, response.origin()?) {
+                Ok(()) => return Ok(response),
+                Err(why) => EtcdError::ForeignHistory(why),
+            },
+            Err(failure) if failure.is_cluster_wide() => return Err(failure),
+            Err(failure) => failure,
+        };
+    }
+    Err(failure)
+}
+
+impl EtcdMetadata {
+    fn request(&self, transaction: Txn) -> Result<TxnResponse, MetadataBackendError> {
+        let (reply, response) = sync_channel(1);
+        drop(self.requests.send((transaction, reply)));
+        match response.recv().map_err(|_| "the marks are closed")? {
+            Err(EtcdError::RequestTooLarge) => {
+                Err("it has more bytes than etcd takes (--max-request-bytes)".into())
+            }
+            response => Ok(response?),
+        }
+    }
+}
+
+impl MetadataBackend for EtcdMetadata {
+    fn describe(&self, list: MetadataList) -> String {
+        format!("the key {} in etcd", key(&self.keys, list))
+    }
+
+    fn get(&self, list: MetadataList) -> Result<(Option<Vec<u8>>, i64), MetadataBackendError> {
+        let response = self.request(Txn::new().and_then([TxnOp::get(key(&self.keys, list), None)]))?;
+        let found = keys_read(&response).next().flatten();
+        Ok(found.map_or((None, 0), |kv| (Some(kv.value().to_vec()), kv.mod_revision())))
+    }
+
+    fn put(&self, list: MetadataList, text: String, revision: i64) -> Result<bool, MetadataBackendError> {
+        if text.len() > BYTES_MAX {
+            return Err(format!("it would have more than {} KiB; use fewer rules", BYTES_MAX >> 10).into());
+        }
+        let key = key(&self.keys, list);
+        let unchanged = Txn::new().when([Compare::mod_revision(&*key, CompareOp::Equal, revision)]);
+        Ok(self
+            .request(unchanged.and_then([TxnOp::put(key, text, None)]))?
+            .succeeded())
+    }
+}
+
+fn key(keys: &PrefixKeys, list: MetadataList) -> String {
+    keys.at(&format!("memo:{}", list.as_str()))
+}
+
+/// etcd takes requests of 1.5 MiB.
+const BYTES_MAX: usize = 1400 << 10;

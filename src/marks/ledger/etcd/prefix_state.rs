@@ -1,0 +1,256 @@
+//! What an instance reads of the prefix before it serves: the owner, the marker, the identity and the stamps.
+//!
+//! Here an instance decides whether it trusts etcd. If it finds an older copy, it tells the other instances.
+
+use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp, TxnResponse};
+
+use super::EtcdOpenError;
+use super::cluster::{EtcdCluster, EtcdResponse, ranges_read};
+use super::error::EtcdError;
+use super::history::{HistoryTrust, KnownHistory, ResponseOrigin};
+use super::settings::DEADLINE;
+use super::stamps::StampList;
+use super::values::{self, IdentityValue, MarkerValue, OwnerValue, PrefixKeys, ValueDecodeError};
+
+/// Everything below the prefix except the marks, the floors and the audit trail.
+#[derive(Clone, Debug)]
+pub(super) struct PrefixState {
+    pub(super) origin: ResponseOrigin,
+    /// The owner's name for people.
+    pub(super) owner: Option<String>,
+    /// The lease of the owner's key.
+    pub(super) lease: Option<i64>,
+    pub(super) marker: Option<AtRevision<MarkerValue>>,
+    pub(super) identity: Option<AtRevision<IdentityValue>>,
+    pub(super) stamps: StampList,
+}
+
+impl PrefixState {
+    /// Whether the prefix is in the mode in which all instances are active.
+    pub(super) fn are_all_active(&self) -> bool {
+        self.marker
+            .as_ref()
+            .is_some_and(|marker| marker.value.format == values::FORMAT_ALL)
+    }
+}
+
+/// A value, and the revision at which it was written.
+#[derive(Clone, Debug)]
+pub(super) struct AtRevision<T> {
+    pub(super) value: T,
+    revision: i64,
+}
+
+/// Why nothing can be seen.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PrefixPollError {
+    /// No member answers.
+    #[error("no member of etcd answers")]
+    Unreachable(#[from] EtcdError),
+    /// Only members with another history answer.
+    #[error("{0}")]
+    Untrusted(String),
+    /// A value can't be read, now or later.
+    #[error(transparent)]
+    Fatal(#[from] EtcdOpenError),
+}
+
+/// The keys of [`PrefixState`] as a member has sent them.
+struct RawPrefixState {
+    origin: ResponseOrigin,
+    owner: Option<KeyValue>,
+    marker: Option<KeyValue>,
+    identity: Option<KeyValue>,
+    stamps: StampList,
+}
+
+impl RawPrefixState {
+    fn request(keys: &PrefixKeys) -> Txn {
+        let [owner, marker, identity] =
+            [keys.owner(), keys.marker(), keys.identity()].map(|key| TxnOp::get(key, None));
+        Txn::new().and_then([owner, marker, identity, StampList::read_operation(keys)])
+    }
+
+    fn of(response: &TxnResponse) -> Result<RawPrefixState, EtcdError> {
+        let found: Vec<Vec<KeyValue>> = ranges_read(response).collect();
+        let mismatch = |_| EtcdError::Unreachable("an answer that doesn't fit the request".to_owned());
+        let [mut owner, mut marker, mut identity, stamps] = found.try_into().map_err(mismatch)?;
+        Ok(RawPrefixState {
+            origin: response.origin()?,
+            owner: owner.pop(),
+            marker: marker.pop(),
+            identity: identity.pop(),
+            stamps: StampList::read(&stamps),
+        })
+    }
+
+    fn identity(&self) -> Result<Option<AtRevision<IdentityValue>>, EtcdOpenError> {
+        value_of(self.identity.clone(), values::read_identity)
+    }
+
+    fn decode(self) -> Result<PrefixState, EtcdOpenError> {
+        Ok(PrefixState {
+            origin: self.origin,
+            identity: self.identity()?,
+            lease: self.owner.as_ref().map(KeyValue::lease),
+            owner: self.owner.as_ref().map(owner_name),
+            marker: value_of(self.marker, values::read_marker)?,
+            stamps: self.stamps,
+        })
+    }
+}
+
+/// Looks at the prefix, whatever its history is. Only an operator may ask for that.
+pub(super) async fn read_unchecked(cluster: &EtcdCluster) -> Result<PrefixState, EtcdOpenError> {
+    let response = cluster.transact(&RawPrefixState::request(&cluster.keys)).await?;
+    RawPrefixState::of(&response)?.decode()
+}
+
+/// Looks at the prefix. Answers count only if they are of the known history, or of one that an operator has
+/// adopted. Two looks must not overlap: one could accept an adoption, and the other judge it by the old history.
+pub(super) async fn poll(cluster: &EtcdCluster) -> Result<PrefixState, PrefixPollError> {
+    let first = cluster.preferred();
+    let polled = poll_quietly(cluster).await;
+    if let Err(PrefixPollError::Unreachable(failure)) = &polled {
+        cluster.record_unreachable(failure);
+    }
+    let (at, seen) = polled?;
+    cluster.prefer(first, at);
+    cluster.record_reachable(at);
+    Ok(seen)
+}
+
+/// The same, but it changes neither the preferred member nor the status. It also gives the member that has answered.
+pub(super) async fn poll_quietly(cluster: &EtcdCluster) -> Result<(usize, PrefixState), PrefixPollError> {
+    let (mut unreachable, mut untrusted) = (None, None);
+    for at in cluster.members_in_order() {
+        let before = cluster.history.lock().clone();
+        let raw = match read_at(cluster, at).await {
+            Ok(raw) => raw,
+            Err(failure) => {
+                unreachable = Some(failure);
+                continue;
+            }
+        };
+        let HistoryTrust::Untrusted(why) = judge(cluster, &before, &raw)? else {
+            return Ok((at, raw.decode()?));
+        };
+        if raw.origin.is_behind(before.latest()) && !has_gone_back(cluster, at).await {
+            let endpoint = &cluster.settings.endpoints[at];
+            unreachable = Some(EtcdError::Unreachable(format!(
+                "{endpoint}: it answers from an old state"
+            )));
+            continue;
+        }
+        cluster.report_foreign(at, &why);
+        disown_older_copy(cluster, at, &before, &raw).await;
+        untrusted = Some((why, raw.origin));
+    }
+    if let Some((why, origin)) = untrusted {
+        cluster.history.lock().distrust(origin);
+        return Err(PrefixPollError::Untrusted(why));
+    }
+    Err(unreachable.expect("there is an endpoint: Settings::check").into())
+}
+
+async fn read_at(cluster: &EtcdCluster, at: usize) -> Result<RawPrefixState, EtcdError> {
+    RawPrefixState::of(&transact_at(cluster, at, RawPrefixState::request(&cluster.keys)).await?)
+}
+
+/// Asks one member, whatever its history is.
+async fn transact_at(cluster: &EtcdCluster, at: usize, transaction: Txn) -> Result<TxnResponse, EtcdError> {
+    cluster
+        .request_unchecked(at, DEADLINE, async |mut client| {
+            client.txn(transaction.clone()).await
+        })
+        .await
+}
+
+/// Judges a reading by what was known `before` its request. If it is trusted, the history takes note of it.
+fn judge(
+    cluster: &EtcdCluster,
+    before: &KnownHistory,
+    raw: &RawPrefixState,
+) -> Result<HistoryTrust, EtcdOpenError> {
+    let origin = raw.origin;
+    let has_stamp = raw.stamps.check_against(before.stamp());
+    let allowed =
+        KnownHistory::allows(before.latest(), origin).and(has_stamp.map_err(|rollback| rollback.to_string()));
+    let identity = match raw.identity() {
+        Err(_) if allowed.is_err() => {
+            return Ok(HistoryTrust::Untrusted(
+                "the prefix's identity can't be read".to_owned(),
+            ));
+        }
+        identity => identity?.map(|identity| identity.value),
+    };
+    let mut history = cluster.history.lock();
+    let trust = history.trust(allowed, origin, identity.as_ref());
+    match trust {
+        HistoryTrust::Untrusted(_) => return Ok(trust),
+        HistoryTrust::Adopted => {
+            tracing::warn!(
+                cluster = values::format_cluster_id(origin.cluster),
+                revision = origin.revision,
+                "an operator has adopted the prefix: a new history starts here"
+            );
+            history.restart_at(origin);
+        }
+        HistoryTrust::Known => history.record_response(origin),
+    }
+    if let Some(identity) = &identity {
+        history.set_identity(identity);
+        history.record_stamp(raw.stamps.newest());
+    }
+    Ok(trust)
+}
+
+/// Tells a restore from a stale read. Both have a lower revision, but a request through etcd's log is never stale.
+async fn has_gone_back(cluster: &EtcdCluster, at: usize) -> bool {
+    matches!(
+        cluster.catch_up_at(at, DEADLINE).await,
+        Err(EtcdError::ForeignHistory(_))
+    )
+}
+
+/// If this is the known prefix without the known stamp, notes that in its identity. Otherwise gates that never saw the
+/// stamp would serve, and so would this one after a restart. If the write fails, the next look repeats it.
+async fn disown_older_copy(cluster: &EtcdCluster, at: usize, before: &KnownHistory, raw: &RawPrefixState) {
+    if let Ok(Some(identity)) = raw.identity()
+        && identity.value.cluster == values::format_cluster_id(raw.origin.cluster)
+        && before.is_known_identity(&identity.value)
+        && raw.stamps.check_against(before.stamp()).is_err()
+    {
+        let key = cluster.keys.identity();
+        let is_unadopted = Txn::new().when([unchanged(key.clone(), Some(&identity))]);
+        let write = TxnOp::put(key, values::json(&identity.value.disowned()), None);
+        if let Err(failure) = transact_at(cluster, at, is_unadopted.and_then([write])).await {
+            tracing::debug!(%failure, "the restore could not be noted in etcd");
+        }
+    }
+}
+
+fn value_of<T>(
+    kv: Option<KeyValue>,
+    read: fn(&[u8]) -> Result<T, ValueDecodeError>,
+) -> Result<Option<AtRevision<T>>, EtcdOpenError> {
+    let value = kv.map(|kv| {
+        Ok(AtRevision {
+            value: values::read_key(&kv, read)?,
+            revision: kv.mod_revision(),
+        })
+    });
+    value.transpose()
+}
+
+/// Verifies that a key has not changed since it was read.
+pub(super) fn unchanged<T>(key: String, seen: Option<&AtRevision<T>>) -> Compare {
+    let revision = seen.map_or(0, |seen| seen.revision);
+    Compare::mod_revision(key, CompareOp::Equal, revision)
+}
+
+/// The owner's name for people.
+fn owner_name(owner: &KeyValue) -> String {
+    values::read::<OwnerValue>(owner.value())
+        .map_or_else(|_| "a gate of another version".to_owned(), |owner| owner.who)
+}

@@ -1,0 +1,149 @@
+//! How the ledger's thread keeps the journal: it takes the notes into each commit, and answers their callers.
+//!
+//! The next run believes the journal only while our page *declares* it: see [`MarksFile::declare`]. If a commit fails, the
+//! thread revokes the declaration, which needs no room. Then every resource waits after a crash, and nothing has to be
+//! recorded. The next commit that succeeds has all that was missed, and the journal is declared again.
+
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use super::inbox::CrashCover;
+use super::journal::JournalEdit;
+use super::journal_state::{DELAY_MIN, JournalEvent};
+use super::writer::FileWriter;
+use crate::decide::proof::ResourceId;
+use crate::marks::ledger::{CommitCallback, LedgerError, MarkChange, notify_callers};
+
+/// The journal's part in one commit.
+pub(super) struct JournalBatch {
+    pub(super) edit: JournalEdit,
+    pub(super) waiting: Vec<CommitCallback>,
+    /// Whether a request waits, and not only a reload.
+    pub(super) has_requests: bool,
+}
+
+impl FileWriter {
+    /// Whether a caller waits for its note to be durable. Other notes are taken a little later.
+    pub(super) fn has_waiting_events(&mut self) -> bool {
+        self.events_due.get_or_insert_with(|| Instant::now() + DELAY_MIN);
+        !self.shared.inbox.pending.lock().waiting.is_empty()
+    }
+
+    /// When the journal needs a look although nobody waits.
+    pub(super) fn journal_due(&self) -> Option<Instant> {
+        self.events_due.into_iter().chain(self.journal.due()).min()
+    }
+
+    /// Takes the notes that nobody waits for. True if a commit is due.
+    pub(super) fn is_journal_due(&mut self) -> bool {
+        let now = Instant::now();
+        if let Some(due) = self.events_due.take_if(|due| *due <= now) {
+            let events = std::mem::take(&mut self.shared.inbox.pending.lock().events);
+            for event in events {
+                // They have waited long enough.
+                self.journal
+                    .apply(event, due.checked_sub(DELAY_MIN).unwrap_or(due));
+            }
+            // A store that has just failed is left alone until the journal state is due.
+            if !self.shared.failing.load(Ordering::Relaxed) {
+                return true;
+            }
+        }
+        self.journal.due().is_some_and(|due| due <= now)
+    }
+
+    /// Takes all notes, and the uses of these changes, for a commit.
+    pub(super) fn begin_journal_batch(&mut self, batch: &[(MarkChange, CommitCallback)]) -> JournalBatch {
+        let (now, did_overflow) = (Instant::now(), self.journal.overflows());
+        self.events_due = None;
+        let mut pending = self.shared.inbox.pending.lock();
+        let is_request =
+            |event: &JournalEvent| matches!(event, JournalEvent::Join(_) | JournalEvent::Record(..));
+        let has_requests = !pending.waiting.is_empty() && pending.events.iter().any(is_request);
+        for event in std::mem::take(&mut pending.events) {
+            self.journal.apply(event, now);
+        }
+        if self.journal.has_begun() {
+            for (change, _) in batch.iter().filter(|(change, _)| !change.is_audit_only()) {
+                self.journal.add_use(ResourceId::of(change.name()));
+            }
+        }
+        let edit = self.journal.edit(now);
+        pending.cover = pending.cover.min(self.cover_of_journal());
+        let waiting = std::mem::take(&mut pending.waiting);
+        drop(pending);
+        match (did_overflow, self.journal.overflows()) {
+            (false, true) => tracing::info!("very many resources are in use: after a crash, all would wait"),
+            (true, false) => tracing::info!("the resources in use are recorded one by one again"),
+            _ => {}
+        }
+        JournalBatch {
+            edit,
+            waiting,
+            has_requests,
+        }
+    }
+
+    /// Answers the callers of a turn whose commit had this result.
+    pub(super) fn end_journal_batch(
+        &mut self,
+        waiting: Vec<CommitCallback>,
+        result: &Result<(), LedgerError>,
+    ) {
+        let cover = if result.is_ok() {
+            self.journal.record_success();
+            self.cover_of_journal()
+        } else {
+            self.journal.record_failure(Instant::now());
+            self.is_revoked = self.is_revoked || !waiting.is_empty() && self.revoke();
+            if self.is_revoked {
+                CrashCover::Everything
+            } else {
+                CrashCover::Nothing
+            }
+        };
+        let mut pending = self.shared.inbox.pending.lock();
+        pending.cover = cover;
+        let late = (cover == CrashCover::Everything).then(|| std::mem::take(&mut pending.waiting));
+        drop(pending);
+        let response = result
+            .clone()
+            .or_else(|error| late.as_ref().map(drop).ok_or(error));
+        notify_callers(waiting.into_iter().chain(late.into_iter().flatten()), &response);
+    }
+
+    /// Refuses the callers that wait, and all later ones.
+    pub(super) fn close_inbox(&self) {
+        let mut pending = self.shared.inbox.pending.lock();
+        pending.is_closed = true;
+        let waiting = std::mem::take(&mut pending.waiting);
+        drop(pending);
+        notify_callers(waiting, &Err(LedgerError::Closed));
+    }
+
+    fn cover_of_journal(&self) -> CrashCover {
+        if self.journal.overflows() {
+            CrashCover::Uses
+        } else {
+            CrashCover::Nothing
+        }
+    }
+
+    /// True if it is durable that the journal doesn't count.
+    fn revoke(&mut self) -> bool {
+        // Without a marker of this run, nothing may be sent anyway.
+        if !self.shared.marked.load(Ordering::Relaxed) {
+            return false;
+        }
+        // After a failed fsync, it is not even known which file the next start finds.
+        let is_unmarked =
+            !self.needs_new_file() && self.disk.without_fault().and_then(|disk| disk.unmark()).is_ok();
+        let is_revoked = is_unmarked || self.folder.clear_journal_flag().is_ok();
+        if is_revoked {
+            tracing::warn!(
+                "the resources in use can't be recorded: they go on, and after a crash all would wait"
+            );
+        }
+        is_revoked
+    }
+}

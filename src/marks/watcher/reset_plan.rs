@@ -1,0 +1,180 @@
+//! Compares marks and floors with what their lock service says now. A mark is always read before the service is
+//! asked, and no answer is older than its question. So a hand-over in between can't make a mark look too high.
+
+use std::panic::resume_unwind;
+
+use tokio::task::LocalSet;
+
+use super::WatchedService;
+use crate::base::Token;
+use crate::locks::{LockChanges, LockError, LockObserver, LockState};
+use crate::marks::keeper::Keeper;
+use crate::marks::ledger::{Floor, LedgerError};
+use crate::net::task;
+
+/// So many threads read marks side by side.
+const READERS: usize = 16;
+
+/// Resources, each with its highest token.
+pub(crate) type HighestTokens = Vec<(String, Token)>;
+
+/// What a reset of the service would lower, each with its new token. `None` means that it has to stay.
+#[derive(Debug, Default)]
+pub(crate) struct ResetPlan {
+    /// A mark stays if the service doesn't tell the holder's token.
+    pub(crate) marks: Vec<(String, Token, Option<Token>)>,
+    /// A floor stays if it covers other resources too.
+    pub(crate) floors: Vec<(Floor, Option<Token>)>,
+}
+
+impl WatchedService {
+    /// Visits the marks that this service's locks guard. It blocks the thread.
+    pub(crate) fn each_mark(
+        &self,
+        keeper: &Keeper,
+        mut visit: impl FnMut(String, Token),
+    ) -> Result<(), LedgerError> {
+        let (names, mut after) = (&self.config.names, None);
+        loop {
+            let page = keeper.list(names.resource_prefix(), after.as_deref(), super::PAGE)?;
+            for fence in page.fences {
+                if let Some(highest) = fence.highest.filter(|_| names.lock_of(&fence.resource).is_some()) {
+                    visit(fence.resource, highest);
+                }
+            }
+            after = page.next;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// The marks of those among these resources that this service's locks guard. It blocks the thread.
+    pub(crate) fn marks_of(
+        &self,
+        keeper: &Keeper,
+        mut resources: Vec<String>,
+    ) -> Result<HighestTokens, LedgerError> {
+        resources.retain(|name| self.config.names.lock_of(name).is_some());
+        let read = |part: &[String]| {
+            let mut marks = Vec::new();
+            for resource in part {
+                let highest = keeper.show(resource)?.and_then(|fence| fence.highest);
+                marks.extend(highest.map(|highest| (resource.clone(), highest)));
+            }
+            Ok(marks)
+        };
+        // Each mark can cost a round trip.
+        let parts = resources.chunks(resources.len().div_ceil(READERS).max(1));
+        std::thread::scope(|scope| {
+            let readers: Vec<_> = parts.map(|part| scope.spawn(|| read(part))).collect();
+            let ended = readers.into_iter().map(|reader| reader.join());
+            let parts = ended.map(|part| part.unwrap_or_else(|panic| resume_unwind(panic)));
+            Ok(parts
+                .collect::<Result<Vec<HighestTokens>, LedgerError>>()?
+                .concat())
+        })
+    }
+
+    /// The floors over this service's resources, and for each whether it covers no others.
+    pub(crate) fn floors(&self, keeper: &Keeper) -> Vec<(Floor, bool)> {
+        let (names, floors) = (&self.config.names, keeper.fences.floors());
+        let counts = |floor: &&Floor| {
+            floor.mark.format.same_kind(self.config.format)
+                && floor.pattern.shape().overlaps(&names.shape, false)
+        };
+        let own = floors.all().iter().filter(counts);
+        own.map(|floor| {
+            (
+                floor.clone(),
+                floor.pattern.samples().iter().all(|name| names.guard(name)),
+            )
+        })
+        .collect()
+    }
+
+    /// The state of each mark's lock, and the ceiling that this lock had just before.
+    pub(super) async fn states(
+        &self,
+        observer: &mut dyn LockObserver,
+        marks: &HighestTokens,
+    ) -> Result<Vec<(LockState, Option<Token>)>, LockError> {
+        let locks: Vec<_> = marks
+            .iter()
+            .filter_map(|(name, _)| self.config.names.lock_of(name))
+            .collect();
+        let mut states = Vec::new();
+        for batch in locks.chunks(observer.batch_max()) {
+            let ceilings = match observer.ceilings(batch) {
+                Some(request) => request.await?,
+                None => Vec::new(),
+            };
+            let responses = observer.read(batch).await?.into_iter();
+            states.extend(
+                responses
+                    .chain(std::iter::repeat(LockState::Unclear))
+                    .zip(ceilings.into_iter().chain(std::iter::repeat(None)))
+                    .take(batch.len()),
+            );
+        }
+        Ok(states)
+    }
+
+    /// Asks the service how far these marks and floors have to go down. It blocks the thread.
+    pub(crate) fn plan(
+        &self,
+        marks: HighestTokens,
+        floors: Vec<(Floor, bool)>,
+    ) -> Result<ResetPlan, LockError> {
+        let runtime = task::runtime().map_err(|error| LockError::Away(error.to_string()))?;
+        let plan = LocalSet::new().block_on(&runtime, self.query_plan(marks, floors));
+        runtime.shutdown_background();
+        plan
+    }
+
+    async fn query_plan(
+        &self,
+        marks: HighestTokens,
+        floors: Vec<(Floor, bool)>,
+    ) -> Result<ResetPlan, LockError> {
+        let (mut slot, mut plan, format) = (None, ResetPlan::default(), self.config.format);
+        let observer = self.observer(&mut slot)?;
+        // Before the locks are read: whoever takes a free one later has at least this token.
+        let ceiling = observer.ceiling(&self.prefix()).await?;
+        let states = self.states(observer, &marks).await?;
+        for ((resource, mark), (state, own)) in marks.into_iter().zip(states) {
+            let ceiling = ceiling.or(own);
+            let to = match state {
+                LockState::Held(holder) => holder.as_token(format),
+                LockState::Free(Some(last)) if ceiling.is_none() => last.as_token(format).map(above),
+                LockState::Free(_) => ceiling.or(Some(Token(0))),
+                LockState::Unclear => ceiling.filter(|ceiling| *ceiling < mark).map(|_| Token(0)),
+            };
+            if to < Some(mark) {
+                plan.marks.push((resource, mark, to));
+            }
+        }
+        // A floor must admit the oldest holder of any lock.
+        let mut lowest = Token(0);
+        if let Some(ceiling) = ceiling.filter(|_| !floors.is_empty())
+            && let LockChanges::All(locks) = observer.changes(&self.prefix()).await?
+        {
+            let tokens = locks.iter().map(|(_, state)| match state {
+                LockState::Held(holder) => holder.as_token(format).unwrap_or(Token(0)),
+                LockState::Free(_) => ceiling,
+                LockState::Unclear => Token(0),
+            });
+            lowest = tokens.fold(ceiling, Token::min);
+        }
+        let high = floors.into_iter().filter(|(floor, _)| floor.mark.token > lowest);
+        plan.floors = high
+            .map(|(floor, is_own)| (floor, is_own.then_some(lowest)))
+            .collect();
+        Ok(plan)
+    }
+}
+
+/// The mark that shuts out the holder of this token.
+pub(super) fn above(token: Token) -> Token {
+    Token(token.0.saturating_add(1))
+}

@@ -1,0 +1,194 @@
+//! Notices that a service's tokens went back, as after a restore from a backup: a mark is above all that the
+//! service has given out, or above the token of its lock's latest holder. Refusals and the watch only name
+//! suspects, and a new question to the service decides. Nothing here changes a mark.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use super::WatchedService;
+use super::reset_plan::above;
+use crate::base::Token;
+use crate::base::backoff::Backoff;
+use crate::locks::{LockObserver, LockState};
+use crate::marks::keeper::{CurrentKeeper, Keeper};
+use crate::observe::events::RaiseSource;
+
+/// What is known of one service.
+#[derive(Debug, Default)]
+pub(super) struct RollbackEvidence {
+    suspects: BTreeMap<String, SuspectMark>,
+    /// The highest token that the service was seen to reach. `None` until all marks were compared.
+    peak: Option<Token>,
+    /// The service's ceiling, while its tokens are known to have gone back.
+    ceiling: Option<Token>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct SuspectMark {
+    /// A token that was below the mark.
+    token: Option<Token>,
+    /// The mark that was too high in the last looks, and their number.
+    found: Option<(Token, u8)>,
+}
+
+impl SuspectMark {
+    /// How many looks in a row have found this mark too high. Once that is proven, it also holds for a higher mark:
+    /// an old holder can still raise it, and so can the watch if it sees the end of that holder late.
+    fn checks_too_high(self, mark: Token) -> u8 {
+        match self.found {
+            Some((found, CHECKS_NEEDED)) if found <= mark => CHECKS_NEEDED,
+            Some((found, checks)) if found == mark => checks,
+            _ => 0,
+        }
+    }
+}
+
+impl RollbackEvidence {
+    /// The service has given out this token.
+    pub(super) fn record_issued(&mut self, token: Token) {
+        self.peak = self.peak.map(|peak| peak.max(token));
+    }
+
+    /// Notes a token below a mark or a floor. Returns whether that is known to be too high.
+    pub(super) fn record_stale(&mut self, resource: &str, token: Token, highest: Token) -> bool {
+        if self.suspects.len() < SUSPECTS_MAX && !self.suspects.contains_key(resource) {
+            self.suspects.insert(resource.to_owned(), SuspectMark::default());
+        }
+        let checks = self.suspects.get_mut(resource).map(|suspect| {
+            suspect.token = Some(token);
+            suspect.checks_too_high(highest)
+        });
+        checks == Some(CHECKS_NEEDED) || self.ceiling.is_some_and(|ceiling| ceiling < highest)
+    }
+}
+
+/// Looks whenever this instance is the owner, until the task is ended.
+pub(super) async fn run(service: Arc<WatchedService>, current_keeper: Arc<CurrentKeeper>) {
+    let (mut observer, mut went_back) = (None, false);
+    let mut retry = Backoff::new(PAUSE, RETRY_MAX);
+    loop {
+        let keeper = current_keeper.get();
+        let mut outcome = Ok(None);
+        if keeper.is_owner() {
+            outcome = check(&service, &keeper, &mut observer).await;
+            if went_back && matches!(outcome, Ok(None)) {
+                // An operator may have lowered only some of the marks.
+                service.evidence.lock().peak = None;
+                outcome = check(&service, &keeper, &mut observer).await;
+            }
+        } else {
+            *service.evidence.lock() = RollbackEvidence::default();
+        }
+        match outcome {
+            Ok(symptom) => {
+                went_back = symptom.is_some();
+                service
+                    .metrics
+                    .locks
+                    .record_went_back(&service.config.name, symptom);
+                retry.reset();
+                sleep(PAUSE).await;
+            }
+            Err(error) => {
+                tracing::debug!(%error, "the marks can't be compared with their lock service now");
+                sleep(retry.next()).await;
+            }
+        }
+    }
+}
+
+/// Returns a sign that the tokens went back, if there is one.
+async fn check(
+    service: &Arc<WatchedService>,
+    keeper: &Arc<Keeper>,
+    observer: &mut Option<Box<dyn LockObserver>>,
+) -> Result<Option<String>, Box<dyn std::error::Error>> {
+    let (observer, format) = (service.observer(observer)?, service.config.format);
+    let (peak, floors) = (service.evidence.lock().peak, service.floors(keeper));
+    let prefix = &service.prefix();
+    let mut ceiling = observer.ceiling(prefix).await?;
+    let scans = ceiling.is_some() && (peak.is_none() || ceiling < peak);
+    let names: Vec<_> = service.evidence.lock().suspects.keys().cloned().collect();
+    let mut marks = Vec::new();
+    if scans || !names.is_empty() {
+        let (service, keeper, mut names) = (Arc::clone(service), Arc::clone(keeper), names.clone());
+        let reading = spawn_blocking(move || {
+            let mut top = None;
+            if scans {
+                service.each_mark(&keeper, |name, mark| top = top.take().max(Some((mark, name))))?;
+            }
+            names.extend(top.map(|(_, name)| name).filter(|name| !names.contains(name)));
+            service.marks_of(&keeper, names)
+        });
+        marks = reading.await??;
+        ceiling = observer.ceiling(prefix).await?;
+    }
+    let has_fallen = ceiling < peak || service.evidence.lock().ceiling.is_some();
+    marks.retain(|(resource, _)| has_fallen || !has_other_cause(keeper, resource));
+    let states = service.states(observer, &marks).await?;
+
+    let is_above_all = |mark: Token| ceiling.is_some_and(|ceiling| ceiling < mark);
+    let floor = floors
+        .iter()
+        .find(|(floor, is_own)| *is_own && is_above_all(floor.mark.token));
+    let mut symptom = floor.map(|(floor, _)| {
+        format!(
+            "the floor of {} is {}",
+            floor.pattern,
+            format.show(floor.mark.token)
+        )
+    });
+    let mut evidence = service.evidence.lock();
+    let before: BTreeMap<_, _> = names
+        .iter()
+        .filter_map(|name| evidence.suspects.remove_entry(name))
+        .collect();
+    for ((resource, mark), (state, own)) in marks.into_iter().zip(states) {
+        let ceiling = ceiling.or(own);
+        let suspect = before.get(&resource).copied().unwrap_or_default();
+        let (token, checks) = (suspect.token, suspect.checks_too_high(mark));
+        let is_high = match state {
+            // The watch shuts out the holder of a Lease that has expired, but a read still names it.
+            LockState::Held(holder) if observer.tells_floors() => {
+                holder.as_token(format).is_some_and(|holder| above(holder) < mark)
+            }
+            LockState::Held(holder) => holder.as_token(format).is_some_and(|holder| holder < mark),
+            _ if ceiling.is_some() => false,
+            // Where a clock makes the tokens, an old last number refuses nobody. So its holder must have come here.
+            LockState::Free(Some(last)) => last
+                .as_token(format)
+                .is_some_and(|last| above(last) < mark && (checks > 0 || token == Some(last))),
+            // This answer can't tell whether a present holder has raised the mark since.
+            LockState::Free(None) | LockState::Unclear => suspect.found == Some((mark, CHECKS_NEEDED)),
+        };
+        let checks = match (ceiling.is_some_and(|ceiling| ceiling < mark), is_high) {
+            (true, _) => CHECKS_NEEDED,
+            (false, true) => CHECKS_NEEDED.min(checks + 1),
+            (false, false) => continue,
+        };
+        if checks == CHECKS_NEEDED {
+            symptom.get_or_insert_with(|| format!("the mark of {resource} is {}", format.show(mark)));
+        }
+        let found = Some((mark, checks));
+        evidence.suspects.insert(resource, SuspectMark { token, found });
+    }
+    evidence.peak = ceiling.max(evidence.peak.filter(|_| !scans));
+    evidence.ceiling = ceiling.filter(|_| symptom.is_some());
+    Ok(symptom.map(|symptom| format!("{symptom}, which is above the service's tokens")))
+}
+
+/// Whether an operator has raised the mark, or a reader that may hold another lock.
+fn has_other_cause(keeper: &Keeper, resource: &str) -> bool {
+    let (raise, remarks) = keeper.explain_stale(resource, None, None, true);
+    remarks.by_read || raise.is_some_and(|raise| raise.by == RaiseSource::Operator)
+}
+
+const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(4);
+/// A command, or a server during a failover, may name an earlier holder for a moment.
+const CHECKS_NEEDED: u8 = 3;
+const SUSPECTS_MAX: usize = 32;

@@ -1,0 +1,89 @@
+//! A client of HTTP/1.1 for our own requests.
+
+use std::error::Error;
+use std::io;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
+use tokio::task::JoinSet;
+
+use super::{AsyncIoAdapter, FailureSlot, NetStream};
+use crate::base::ByteBuf;
+
+/// Sends the request and reads the answer. The caller has to limit the time.
+///
+/// # Errors
+/// The connection broke, what came is not HTTP, or the answer has more than `bytes_max` bytes.
+pub async fn send_request(
+    stream: NetStream,
+    request: Request<Full<Bytes>>,
+    bytes_max: usize,
+) -> io::Result<Response<Bytes>> {
+    HttpClient::new(stream).await?.request(request, bytes_max).await
+}
+
+/// One connection, which ends when this is dropped.
+pub(crate) struct HttpClient {
+    sender: SendRequest<Full<Bytes>>,
+    failure: FailureSlot,
+    /// Its errors come out of the sender too.
+    _task: JoinSet<hyper::Result<()>>,
+}
+
+impl HttpClient {
+    pub(crate) async fn new(mut stream: NetStream) -> io::Result<HttpClient> {
+        let failure = stream.failure_slot();
+        let stream = TokioIo::new(AsyncIoAdapter::new(stream, ByteBuf::default()));
+        let (sender, connection) = handshake(stream).await.map_err(with_cause)?;
+        let mut task = JoinSet::new();
+        task.spawn(connection);
+        Ok(HttpClient {
+            sender,
+            failure,
+            _task: task,
+        })
+    }
+
+    /// Waits until the connection takes another request.
+    pub(crate) async fn ready(&mut self) -> io::Result<()> {
+        self.sender.ready().await.map_err(|error| self.cause_of(error))
+    }
+
+    /// Waits only for the head of the answer.
+    pub(crate) async fn send(&mut self, request: Request<Full<Bytes>>) -> io::Result<Response<Incoming>> {
+        self.sender
+            .send_request(request)
+            .await
+            .map_err(|error| self.cause_of(error))
+    }
+
+    fn cause_of(&self, error: hyper::Error) -> io::Error {
+        self.failure
+            .get()
+            .cloned()
+            .map_or_else(|| with_cause(error), io::Error::other)
+    }
+
+    pub(crate) async fn request(
+        &mut self,
+        request: Request<Full<Bytes>>,
+        bytes_max: usize,
+    ) -> io::Result<Response<Bytes>> {
+        let (head, body) = self.send(request).await?.into_parts();
+        let body = Limited::new(body, bytes_max).collect().await;
+        let body = body.map_err(|error| with_cause(&*error))?;
+        Ok(Response::from_parts(head, body.to_bytes()))
+    }
+}
+
+/// The library's own text is short. The cause, a refused certificate for example, is in the error's source.
+fn with_cause(error: impl Error) -> io::Error {
+    io::Error::other(match error.source() {
+        Some(cause) => format!("{error}: {cause}"),
+        None => error.to_string(),
+    })
+}

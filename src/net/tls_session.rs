@@ -1,0 +1,377 @@
+//! TLS over a socket. rustls implements the protocol, and this file moves its bytes.
+//!
+//! When [`TlsSession::try_write`] says that bytes were taken, the kernel has their records whole. So a write can
+//! commit before the system call that could carry the record with its last byte (S5). The peer can't decrypt
+//! a record that it has only in part. But it can read the first records of a write that was not taken whole.
+
+use std::cell::RefCell;
+use std::io::{self, BufRead, Write as _};
+use std::task::{Context, Poll, ready};
+
+use rustix::buffer::spare_capacity;
+use rustls::{CommonState, Connection};
+use tokio::net::TcpStream;
+
+use super::{FailureSlot, ReceiveWindow, TlsFailure, syscalls, would_block};
+use crate::base::ByteBuf;
+use crate::base::buf::BUF_MAX;
+
+/// How many bytes are made into records at once, and leave by one system call.
+const SEAL_MAX: usize = 64 * 1024;
+/// How many bytes fit into one record.
+pub(super) const RECORD_MAX: usize = 16 * 1024;
+/// How many bytes are read at once.
+const READ_MAX: usize = 64 * 1024;
+/// After so many reads with nothing for the reader (tickets, new keys, empty records), other tasks get their
+/// turn.
+const EMPTY_READS_MAX: u32 = 16;
+
+/// A TLS connection after its handshake.
+#[derive(Debug)]
+pub struct TlsSession {
+    socket: TcpStream,
+    tls: Connection,
+    /// Encrypted bytes that have come and for which rustls had no room yet.
+    raw: ByteBuf,
+    /// How many decrypted bytes rustls has ready.
+    plaintext_len: usize,
+    /// The peer has sent TLS's own end, `close_notify`. Without it, the end of the socket is an error: an answer
+    /// may be incomplete, so its write is in doubt.
+    ended: bool,
+    /// Encrypted bytes that the socket has not taken yet. While it holds records of ours, what rustls makes
+    /// stays in rustls. So our records have left whole exactly when this is empty.
+    out: ByteBuf,
+    /// How many of the caller's bytes are in the records in `out`.
+    sealed: usize,
+    /// Dropping it is an end in order, because no request is under way.
+    is_idle: bool,
+    failure: Option<FailureSlot>,
+}
+
+thread_local! {
+    /// The buffer into which a core reads. What rustls doesn't take at once is copied to the session.
+    static READ: RefCell<Vec<u8>> = RefCell::new(Vec::with_capacity(READ_MAX));
+    /// The buffer in which a core's records are made. If the socket doesn't take all of them at once, the
+    /// session keeps it.
+    static WRITE: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
+impl TlsSession {
+    /// Does the handshake.
+    ///
+    /// # Errors
+    /// Those of the socket, and `InvalidData` where the peer's TLS or certificate is not accepted.
+    pub async fn open(socket: TcpStream, tls: Connection) -> io::Result<TlsSession> {
+        let mut session = TlsSession {
+            socket,
+            tls,
+            raw: ByteBuf::default(),
+            plaintext_len: 0,
+            ended: false,
+            out: ByteBuf::default(),
+            sealed: 0,
+            is_idle: false,
+            failure: None,
+        };
+        session.tls.set_buffer_limit(None);
+        std::future::poll_fn(|cx| session.poll_handshake(cx)).await?;
+        Ok(session)
+    }
+
+    fn poll_handshake(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        loop {
+            match self.flush() {
+                Ok(()) if !self.tls.is_handshaking() => return Poll::Ready(Ok(())),
+                Ok(()) => match self.fill(ReadinessSource::Runtime) {
+                    Ok(0) => return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
+                    Ok(_) => {}
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                        ready!(self.socket.poll_read_ready(cx))?;
+                    }
+                    Err(error) => return Poll::Ready(Err(error)),
+                },
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    ready!(self.socket.poll_write_ready(cx))?;
+                }
+                Err(error) => return Poll::Ready(Err(error)),
+            }
+        }
+    }
+
+    pub fn state(&self) -> &CommonState {
+        &self.tls
+    }
+
+    pub fn socket(&self) -> &TcpStream {
+        &self.socket
+    }
+
+    pub fn try_read(&mut self, buf: &mut ByteBuf, max: usize) -> io::Result<usize> {
+        for _ in 0..EMPTY_READS_MAX {
+            if self.plaintext_len > 0 {
+                return self.take_plain(buf, max);
+            }
+            if self.ended {
+                return Ok(0);
+            }
+            if !self.raw.is_empty() {
+                self.decrypt_buffered()?;
+            } else if self.fill(ReadinessSource::Runtime)? == 0 {
+                // This is `Ok` only after TLS's own end.
+                return self.tls.reader().fill_buf().map(<[u8]>::len);
+            }
+            self.send_tls_responses()?;
+        }
+        // The socket still counts as readable, so the caller is woken again.
+        would_block().map(|()| 0)
+    }
+
+    fn take_plain(&mut self, buf: &mut ByteBuf, max: usize) -> io::Result<usize> {
+        let (end, room) = buf.room(BUF_MAX);
+        let mut reader = self.tls.reader();
+        let chunk = reader.fill_buf()?;
+        let taken = chunk.len().min(room).min(max);
+        end.extend_from_slice(&chunk[..taken]);
+        reader.consume(taken);
+        self.plaintext_len -= taken;
+        Ok(taken)
+    }
+
+    /// See [`super::NetStream::sealed`].
+    pub fn sealed(&self) -> usize {
+        self.sealed
+    }
+
+    pub fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.try_write_within(bytes, None)
+    }
+
+    pub(super) fn try_write_within(
+        &mut self,
+        bytes: &[u8],
+        window: Option<&ReceiveWindow>,
+    ) -> io::Result<usize> {
+        if self.sealed == 0 {
+            let next = &bytes[..bytes.len().min(SEAL_MAX)];
+            self.tls.writer().write_all(next)?;
+            self.sealed = next.len();
+            self.collect_records()?;
+        }
+        debug_assert!(
+            self.sealed <= bytes.len(),
+            "a write begins with what the last one began with"
+        );
+        // One system call and no more, because the caller has to ask the flight before each one.
+        self.send_once(window)?;
+        Ok(if self.out.is_empty() {
+            std::mem::take(&mut self.sealed)
+        } else {
+            0
+        })
+    }
+
+    /// As [`TlsSession::try_write`], but bytes that were taken may wait here for [`TlsSession::poll_flush`]. It
+    /// must not carry requests.
+    pub fn try_buffer(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.flush()?;
+        let taken = bytes.len().min(SEAL_MAX);
+        self.tls.writer().write_all(&bytes[..taken])?;
+        match self.flush() {
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
+            Ok(()) | Err(_) => Ok(taken),
+        }
+    }
+
+    pub fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        loop {
+            match self.flush() {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    ready!(self.socket.poll_write_ready(cx))?;
+                }
+                flushed => return Poll::Ready(flushed),
+            }
+        }
+    }
+
+    pub fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.plaintext_len > 0 || !self.raw.is_empty() || self.ended {
+            return Poll::Ready(());
+        }
+        self.socket.poll_read_ready(cx).map(drop)
+    }
+
+    pub fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
+        self.socket.poll_write_ready(cx).map(drop)
+    }
+
+    /// Whether neither bytes nor an end have come. TLS's own messages (tickets, new keys) don't count.
+    pub fn is_silent(&mut self, ask_kernel: bool) -> bool {
+        let source = if ask_kernel {
+            ReadinessSource::Kernel
+        } else {
+            ReadinessSource::Runtime
+        };
+        for _ in 0..EMPTY_READS_MAX {
+            if self.plaintext_len > 0 || !self.raw.is_empty() || self.ended {
+                return false;
+            }
+            match self.fill(source) {
+                Ok(1..) if self.send_tls_responses().is_ok() => {}
+                Err(error) => return error.kind() == io::ErrorKind::WouldBlock,
+                Ok(_) => return false,
+            }
+        }
+        false
+    }
+
+    /// See [`super::NetStream::rest`].
+    pub fn rest(&mut self, resting: bool) {
+        self.is_idle = resting;
+    }
+
+    /// Sends TLS's own end, if the socket takes it at once. After a part of a record it can't be sent.
+    pub fn send_close_notify(&mut self) {
+        self.is_idle = false;
+        if self.sealed == 0 {
+            self.tls.send_close_notify();
+            let _best_effort = self.flush();
+        }
+    }
+
+    /// One read from the socket for rustls. Bytes for which rustls has no room go to `raw`. Zero bytes: the
+    /// socket has ended, which is not TLS's own end.
+    fn fill(&mut self, source: ReadinessSource) -> io::Result<usize> {
+        READ.with_borrow_mut(|buf| {
+            buf.clear();
+            let read = match source {
+                ReadinessSource::Runtime => syscalls::recv(&self.socket, buf, READ_MAX)?,
+                ReadinessSource::Kernel => rustix::io::read(&self.socket, spare_capacity(buf))?,
+            };
+            if read == 0 {
+                // So that rustls can tell an end in order from one that was cut off.
+                self.tls.read_tls(&mut io::empty())?;
+                return Ok(0);
+            }
+            let taken = self.decrypt(buf)?;
+            self.raw.end().extend_from_slice(&buf[taken..]);
+            Ok(read)
+        })
+    }
+
+    /// Gives rustls what came earlier, as far as it has room.
+    fn decrypt_buffered(&mut self) -> io::Result<()> {
+        let mut raw = std::mem::take(&mut self.raw);
+        let taken = self.decrypt(raw.filled())?;
+        raw.consume(taken);
+        if !raw.is_empty() {
+            self.raw = raw;
+        }
+        Ok(())
+    }
+
+    /// Gives rustls encrypted bytes until it has something for the reader. Returns how many it has taken.
+    fn decrypt(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let mut rest = bytes;
+        while !rest.is_empty() && self.plaintext_len == 0 && self.tls.read_tls(&mut rest)? > 0 {
+            match self.tls.process_new_packets() {
+                Ok(state) => {
+                    self.plaintext_len = state.plaintext_bytes_to_read();
+                    self.ended = state.peer_has_closed();
+                }
+                Err(error) => {
+                    let _alert = self.send_tls_responses();
+                    return Err(self.failed(error));
+                }
+            }
+        }
+        Ok(bytes.len() - rest.len())
+    }
+
+    fn failed(&self, error: rustls::Error) -> io::Error {
+        if matches!(self.tls, Connection::Server(_)) {
+            return io::Error::new(io::ErrorKind::InvalidData, error);
+        }
+        let failure = TlsFailure(error);
+        if let Some(slot) = &self.failure {
+            slot.get_or_init(|| failure.clone());
+        }
+        io::Error::new(io::ErrorKind::InvalidData, failure)
+    }
+
+    pub(super) fn failure_slot(&mut self) -> FailureSlot {
+        self.failure.get_or_insert_default().clone()
+    }
+
+    /// Why a write has failed. A server that refuses our certificate sends an alert and closes, and the write may
+    /// come before the read that would find the alert.
+    pub(super) fn cause_of(&mut self, error: io::Error) -> io::Error {
+        if matches!(self.tls, Connection::Server(_)) || !self.raw.is_empty() {
+            return error;
+        }
+        let alert = self.fill(ReadinessSource::Kernel).err();
+        alert
+            .filter(|alert| alert.kind() == io::ErrorKind::InvalidData)
+            .unwrap_or(error)
+    }
+
+    /// Sends TLS's own answers. If there are records of ours before them, they wait: only the caller may send
+    /// those, because it has the flight.
+    fn send_tls_responses(&mut self) -> io::Result<()> {
+        if self.sealed > 0 || (self.out.is_empty() && !self.tls.wants_write()) {
+            return Ok(());
+        }
+        match self.flush() {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
+            flushed => flushed,
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.collect_records()?;
+        while !self.out.is_empty() {
+            self.send_once(None)?;
+        }
+        Ok(())
+    }
+
+    /// Takes from rustls what it has made.
+    fn collect_records(&mut self) -> io::Result<()> {
+        while self.tls.wants_write() {
+            if self.out.capacity() == 0 {
+                self.out.put_room(WRITE.take());
+            }
+            self.tls.write_tls(self.out.end())?;
+        }
+        Ok(())
+    }
+
+    /// One system call.
+    fn send_once(&mut self, window: Option<&ReceiveWindow>) -> io::Result<()> {
+        let (socket, out) = (&self.socket, self.out.filled());
+        let taken = ReceiveWindow::send(window, socket, out.len(), |len| {
+            syscalls::send(socket, &out[..len])
+        })?;
+        self.out.consume(taken);
+        if self.out.is_empty() {
+            WRITE.set(self.out.take_room());
+        }
+        Ok(())
+    }
+}
+
+impl Drop for TlsSession {
+    fn drop(&mut self) {
+        if self.is_idle {
+            self.send_close_notify();
+        }
+    }
+}
+
+/// Who says whether there is something to read.
+#[derive(Clone, Copy)]
+enum ReadinessSource {
+    /// The runtime, which mostly knows it without a system call.
+    Runtime,
+    /// The kernel, which also knows what the runtime has not noticed yet.
+    Kernel,
+}

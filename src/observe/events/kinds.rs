@@ -1,0 +1,340 @@
+//! The kinds of events, as listeners get them, and what the gates and the keeper report.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::ops::Deref;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use crate::base::{Reason, Token, TokenFormat};
+
+/// Longer texts are cut there, and end with `…`.
+pub const TEXT_BYTES_MAX: usize = 512;
+
+/// A text in an event, of bounded length, since clients can send long ones.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+pub struct BoundedText(Box<str>);
+
+impl BoundedText {
+    /// The text, cut at [`TEXT_BYTES_MAX`].
+    #[must_use]
+    pub fn of(shown: impl fmt::Display) -> BoundedText {
+        let mut text = shown.to_string();
+        if text.len() > TEXT_BYTES_MAX {
+            text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+            text.push('…');
+        }
+        BoundedText(text.into())
+    }
+}
+
+impl Deref for BoundedText {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
+/// An event.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct GateEvent {
+    /// Its number: one more than the number of the event before.
+    pub sequence: u64,
+    /// When it happened, in milliseconds since 1970. Only shown, never compared.
+    pub at_ms: u64,
+    /// What has happened.
+    pub what: GateEventKind,
+}
+
+/// What has happened: a closed set.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum GateEventKind {
+    /// A mark has become durable: everything older has settled.
+    Raised {
+        /// The resource.
+        resource: BoundedText,
+        /// The mark.
+        token: BoundedText,
+        /// The highest token seen. It is higher than the mark if the next raise is under way.
+        highest: Option<BoundedText>,
+        /// The time since a higher token was first seen.
+        drained: Duration,
+        /// Where the token came from.
+        by: RaiseSource,
+    },
+    /// An operator's reset has become durable.
+    Reset {
+        /// The resource.
+        resource: BoundedText,
+        /// The new mark.
+        token: BoundedText,
+        /// The highest token seen before; empty if there was none.
+        before: BoundedText,
+        /// The operator's words.
+        reason: BoundedText,
+        /// The address of the operator.
+        by: BoundedText,
+    },
+    /// A request was refused, or would have been.
+    Refused(Box<RefusedEvent>),
+    /// A write's answer is lost: it may still take effect.
+    InDoubt(Box<InDoubtEvent>),
+    /// This instance became the owner of the fences, or is not the owner any more.
+    Ownership {
+        /// What this instance is now.
+        role: InstanceRole,
+        /// Why.
+        why: BoundedText,
+    },
+    /// Too many refusals in one second to report each of them.
+    LeftOut {
+        /// How many.
+        refusals: u64,
+    },
+    /// A listener has another primary or none, or something else has changed about its servers.
+    Upstream(Box<UpstreamChange>),
+}
+
+/// What is new about the servers of a listener.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct UpstreamChange {
+    pub(crate) listener: String,
+    pub(crate) state: UpstreamState,
+    /// The server that gets the connections.
+    pub(crate) server: Option<String>,
+    /// The last primary, if it is not that server.
+    pub(crate) before: Option<String>,
+    /// How many connections were reset.
+    pub(crate) closed: usize,
+    pub(crate) error: Option<String>,
+}
+
+/// What the gate knows about the server of a listener.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum UpstreamState {
+    /// The first answers of several servers are still missing.
+    Searching,
+    Primary,
+    /// It was the primary, and nothing shows that this has changed.
+    Unconfirmed,
+    /// None of several servers may be used, or a single server or its cluster is down.
+    NoPrimary,
+    /// A single server takes no writes.
+    Replica,
+    /// A single server is a replica in a Redis Cluster, as some of its nodes should be.
+    ClusterReplica,
+    /// A single server has not said what it is.
+    Unknown,
+}
+
+impl UpstreamState {
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            UpstreamState::Searching => "searching",
+            UpstreamState::Primary => "primary",
+            UpstreamState::Unconfirmed => "unconfirmed",
+            UpstreamState::NoPrimary => "no-primary",
+            UpstreamState::Replica => "replica",
+            UpstreamState::ClusterReplica => "cluster-replica",
+            UpstreamState::Unknown => "unknown",
+        }
+    }
+
+    /// Whether it is known that writes fail.
+    pub(crate) fn is_failing(self) -> bool {
+        matches!(
+            self,
+            UpstreamState::Searching | UpstreamState::NoPrimary | UpstreamState::Replica
+        )
+    }
+}
+
+/// A refusal, as listeners get it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RefusedEvent {
+    /// The listener's name.
+    pub listener: BoundedText,
+    /// The rule's name, if one is known.
+    pub rule: Option<BoundedText>,
+    /// Why.
+    pub reason: Reason,
+    /// Whether the request went through all the same, because its rule only observes.
+    pub observed: bool,
+    /// The status of the answer, if the protocol has one.
+    pub status: Option<u16>,
+    /// The resource, as far as it is known.
+    pub resource: Option<BoundedText>,
+    /// The token that came.
+    pub token: Option<BoundedText>,
+    /// The highest token seen.
+    pub highest: Option<BoundedText>,
+    /// The latest raise of the resource.
+    pub last_raise: Option<LastRaise>,
+    /// The client's address.
+    pub client: IpAddr,
+    /// The request's method or command, if it could be read.
+    pub method: Option<BoundedText>,
+    /// The request's path without the query, if it could be read.
+    pub path: Option<BoundedText>,
+}
+
+/// A write whose answer is lost, as listeners get it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct InDoubtEvent {
+    /// The listener's name, if it is known.
+    pub listener: Option<BoundedText>,
+    /// The rule's name, if it is known.
+    pub rule: Option<BoundedText>,
+    /// The resource, if it is known.
+    pub resource: Option<BoundedText>,
+    /// The write's token, if it had one.
+    pub token: Option<BoundedText>,
+    /// Why its answer is lost.
+    pub reason: &'static str,
+    /// When the doubt ends, in milliseconds since 1970. Only shown, never compared.
+    pub until_ms: u64,
+}
+
+/// What an instance is to its fences.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum InstanceRole {
+    /// This instance owns the fences.
+    Active,
+    /// Another instance may own them.
+    Standby,
+}
+
+impl InstanceRole {
+    /// The name, as in `/readyz`.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            InstanceRole::Active => "active",
+            InstanceRole::Standby => "standby",
+        }
+    }
+}
+
+/// The origin of a raise.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RaiseSource {
+    /// The client at this address.
+    Client(IpAddr),
+    /// An operator, at the admin address.
+    Operator,
+    /// The gate itself, because a lock service said that the holder is gone.
+    Watch,
+}
+
+impl fmt::Display for RaiseSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            RaiseSource::Client(ip) => ip.fmt(f),
+            RaiseSource::Watch => f.write_str("watch"),
+            RaiseSource::Operator => f.write_str("operator"),
+        }
+    }
+}
+
+/// The latest raise of a resource.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LastRaise {
+    /// Where the token came from.
+    pub by: RaiseSource,
+    /// When the token came, in milliseconds since 1970. Only shown, never compared.
+    pub at_ms: u64,
+}
+
+/// A mark that has become durable.
+#[derive(Clone, Copy, Debug)]
+pub struct RaiseDetails<'a> {
+    /// The resource.
+    pub resource: &'a str,
+    /// The mark.
+    pub token: Token,
+    /// The mark before; `None` where this is the first.
+    pub before: Option<Token>,
+    /// The highest token seen.
+    pub highest: Option<Token>,
+    /// How the resource's tokens are written.
+    pub format: TokenFormat,
+    /// The time since a higher token was first seen.
+    pub drained: Duration,
+    /// Where the token came from.
+    pub by: RaiseSource,
+}
+
+/// A request that was refused, or would have been; see [`RefusedEvent`] for what the fields mean.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs, reason = "those of `Refused`, before they are cut")]
+pub struct RefusalDetails<'a> {
+    pub listener: &'a str,
+    pub rule: Option<&'a str>,
+    pub reason: Reason,
+    pub observed: bool,
+    pub status: Option<u16>,
+    pub resource: Option<&'a str>,
+    pub token: Option<&'a str>,
+    pub highest: Option<&'a str>,
+    pub last_raise: Option<LastRaise>,
+    pub client: IpAddr,
+    /// The proxy that connects for the client, if there is one.
+    pub peer: Option<IpAddr>,
+    pub method: Option<&'a str>,
+    pub path: Option<&'a str>,
+    /// The command's name, if the protocol has commands.
+    pub command: Option<&'a str>,
+    /// For protocols without paths: a command's first key, or a login's database and user.
+    pub subject: Option<&'a str>,
+    /// The id of the answer, if it has one.
+    pub request_id: Option<&'a str>,
+    /// The reason in words.
+    pub detail: &'a str,
+}
+
+impl<'a> RefusalDetails<'a> {
+    /// A refusal of which only this is known.
+    #[must_use]
+    pub fn new(reason: Reason, client: IpAddr) -> RefusalDetails<'a> {
+        RefusalDetails {
+            listener: "",
+            rule: None,
+            reason,
+            observed: false,
+            status: None,
+            resource: None,
+            token: None,
+            highest: None,
+            last_raise: None,
+            client,
+            peer: None,
+            method: None,
+            path: None,
+            command: None,
+            subject: None,
+            request_id: None,
+            detail: "",
+        }
+    }
+}
+
+impl RefusedEvent {
+    pub(in crate::observe) fn of(refusal: RefusalDetails<'_>) -> RefusedEvent {
+        RefusedEvent {
+            listener: BoundedText::of(refusal.listener),
+            rule: refusal.rule.map(BoundedText::of),
+            reason: refusal.reason,
+            observed: refusal.observed,
+            status: refusal.status,
+            resource: refusal.resource.map(BoundedText::of),
+            token: refusal.token.map(BoundedText::of),
+            highest: refusal.highest.map(BoundedText::of),
+            last_raise: refusal.last_raise,
+            client: refusal.client,
+            method: refusal.method.or(refusal.command).map(BoundedText::of),
+            path: refusal.path.map(BoundedText::of),
+        }
+    }
+}

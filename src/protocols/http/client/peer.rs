@@ -1,0 +1,119 @@
+//! Who is behind a connection. Up to three addresses differ here:
+//!
+//! - The *host* has opened the connection. The listener's `allow` is about it, also after a reload.
+//! - The *source* is the address in a trusted proxy's PROXY header. Without such a header it is the host.
+//! - The *client* has sent the current request. It is the source, unless that is a trusted proxy which names another
+//!   address in `X-Forwarded-For`. Rules, refusals and the log use it, as [`HttpPeer::address`].
+
+use std::fmt::Write as _;
+use std::net::{IpAddr, SocketAddr};
+use std::ops::Deref;
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+use tokio::net::TcpStream;
+
+use super::HttpPeer;
+use crate::base::IdleFlag;
+use crate::net::NetStream;
+use crate::protocols::http::HttpGate;
+use crate::wire::forwarded_for::{self, UNKNOWN_CLIENT};
+use crate::wire::http1::{HeaderStorage, RequestHead, parse_request_with};
+
+/// A [`HttpPeer`] with the addresses of its connection. That struct is released, so it can't have them itself.
+#[derive(Clone, Debug)]
+pub(crate) struct ConnectedPeer {
+    peer: HttpPeer,
+    pub(crate) host: IpAddr,
+    source: IpAddr,
+    /// The host is in `trusted_proxies`. A reload that changes this key ends the connection.
+    pub(crate) is_proxied: bool,
+}
+
+impl ConnectedPeer {
+    /// Reads what comes before the first request: a PROXY header, and TLS's handshake. `None` if that fails.
+    pub(crate) async fn accept(
+        gate: &HttpGate,
+        socket: TcpStream,
+        address: SocketAddr,
+        idle: &IdleFlag,
+    ) -> Option<(NetStream, ConnectedPeer)> {
+        let limits = &gate.settings.keys.limits;
+        let timeout = limits.header_timeout;
+        let proxies = &gate.listener.access.proxies;
+        let host = address.ip().to_canonical();
+        let is_proxied = proxies.includes(host);
+        let (stream, source) = if is_proxied && proxies.send_header {
+            // The future is large, and each connection would need room for it.
+            let accepting = gate.accept_from_proxy(socket, address, limits.max_header_bytes, timeout, idle);
+            let (stream, origin) = Box::pin(accepting).await?;
+            // HAProxy names no address for its health checks, but also for a client at a Unix socket. That client
+            // must not have the proxy's rights.
+            (
+                stream,
+                origin.announced.map_or(UNKNOWN_CLIENT, |_| origin.client()),
+            )
+        } else {
+            (gate.accept(socket, address, timeout, idle).await?, host)
+        };
+        let peer = HttpPeer {
+            address: source,
+            ip: host.to_string(),
+            secure: stream.secured().is_some(),
+            version: "1.1",
+            cert: stream.peer_names().map(Arc::new),
+        };
+        let connected = ConnectedPeer {
+            peer,
+            host,
+            source,
+            is_proxied,
+        };
+        Some((stream, connected))
+    }
+
+    pub(crate) fn into_http2(mut self) -> ConnectedPeer {
+        self.peer.version = "2.0";
+        self
+    }
+
+    /// Finds the client of the request with this head. Each request of a proxy needs this before anything else.
+    ///
+    /// The head is parsed once more for it, so that requests without a proxy don't pay.
+    #[inline(never)]
+    pub(crate) fn find_client(&mut self, gate: &HttpGate, head: &[u8]) {
+        self.peer.address = self.source;
+        let mut storage = HeaderStorage::new();
+        // A malformed head is refused later.
+        if let Ok(head) = parse_request_with(head, &mut storage, gate.settings.violation_policy()) {
+            self.peer.address = gate.listener.access.proxies.client(self.source, head.fields);
+            self.write_hops(&head);
+        }
+    }
+
+    /// Sets what the gate appends to `X-Forwarded-For`: the hops that the store would not see otherwise.
+    fn write_hops(&mut self, head: &RequestHead<'_, '_>) {
+        let mut hops = SmallVec::<[IpAddr; 3]>::new();
+        if head.connection_names(forwarded_for::FIELD) {
+            // The request's own lines end at the gate.
+            hops.extend([self.peer.address, self.source]);
+        } else if forwarded_for::nearest_first(head.fields).next() != Some(self.source) {
+            hops.push(self.source);
+        }
+        hops.push(self.host);
+        hops.dedup();
+        self.peer.ip.clear();
+        for hop in hops {
+            let comma = if self.peer.ip.is_empty() { "" } else { ", " };
+            let _never_fails = write!(self.peer.ip, "{comma}{hop}");
+        }
+    }
+}
+
+impl Deref for ConnectedPeer {
+    type Target = HttpPeer;
+
+    fn deref(&self) -> &HttpPeer {
+        &self.peer
+    }
+}

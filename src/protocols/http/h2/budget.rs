@@ -1,0 +1,232 @@
+//! Divides the memory of a connection between its streams: a few streams get large windows and buffers, many
+//! get small ones. So a connection never takes more than 4 MiB (U2), and uploads that wait can't use up the
+//! window that other streams need.
+
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use h2::{FlowControl, StreamId};
+use parking_lot::Mutex;
+
+use super::socket::WeakSocket;
+
+/// How many requests a client may have in flight on one connection.
+pub const STREAMS_MAX: u32 = 128;
+/// Up to this number, streams count as few.
+const FEW: u32 = 4;
+/// How many bytes a client may send on one stream before the gate has read them.
+const WINDOW_OF_FEW: u32 = 128 * 1024;
+const WINDOW_OF_MANY: u32 = 8 * 1024;
+/// The same for all streams together. It also holds for streams that the client opens before it knows of the
+/// smaller windows.
+const TOTAL_OF_FEW: u32 = FEW * WINDOW_OF_FEW;
+/// Some of many streams may already have sent as much as one of few may.
+const TOTAL_OF_MANY: u32 = TOTAL_OF_FEW + STREAMS_MAX * WINDOW_OF_MANY;
+/// How many bytes of an answer may wait for the client, or of a request for the backend.
+const BUFFER_OF_FEW: usize = 64 * 1024;
+pub const BUFFER_OF_MANY: usize = 8 * 1024;
+/// Each head may have [`BUFFER_OF_MANY`] bytes. The larger heads of a connection share this many more.
+/// Compressed heads cost the client almost nothing, and no window limits them.
+const HEAD_EXCESS_MAX: usize = 512 * 1024;
+/// A connection counts as one with few streams again after this time.
+const CALM: Duration = Duration::from_secs(1);
+
+/// What the streams of one connection share.
+#[derive(Debug, Default)]
+pub struct ConnectionBudget {
+    pub socket: WeakSocket,
+    /// How many streams are running.
+    pub running: AtomicUsize,
+    /// How many bytes of requests the client has sent.
+    pub received: AtomicU64,
+    /// How much of [`HEAD_EXCESS_MAX`] is in use.
+    head_excess: AtomicUsize,
+    /// The uploads that have used a part of a large window.
+    uploads: Mutex<Vec<FlowControl>>,
+}
+
+impl ConnectionBudget {
+    pub fn new(socket: WeakSocket) -> ConnectionBudget {
+        ConnectionBudget {
+            socket,
+            ..ConnectionBudget::default()
+        }
+    }
+
+    /// How much of one body may wait in the gate.
+    pub fn buffer_max(&self) -> usize {
+        match self.has_many_streams() {
+            true => BUFFER_OF_MANY,
+            false => BUFFER_OF_FEW,
+        }
+    }
+
+    fn has_many_streams(&self) -> bool {
+        self.running.load(Ordering::Relaxed) > FEW as usize
+    }
+
+    /// Whether a piece of an upload is larger than a stream's window should be. Its client has not heard of the
+    /// small windows yet, or ignores them. Only the connection's window limits such a client.
+    pub fn is_exceeded_by(&self, len: usize) -> bool {
+        len > WINDOW_OF_MANY as usize && self.has_many_streams()
+    }
+
+    /// Takes room for a head of `len` bytes, until the result is dropped. `None` if no room is left.
+    /// A single large head always gets room, because `max_header_bytes` may allow more than the limit.
+    pub fn reserve_head(&self, len: usize) -> Option<HeadBudget<'_>> {
+        let excess = len.saturating_sub(BUFFER_OF_MANY);
+        let others = self.head_excess.fetch_add(excess, Ordering::Relaxed);
+        let room = HeadBudget { budget: self, excess };
+        (excess == 0 || others == 0 || others + excess <= HEAD_EXCESS_MAX).then_some(room)
+    }
+
+    /// Remembers an unfinished upload for [`ConnectionBudget::reopen_windows`].
+    pub fn track_upload(&self, flow: &FlowControl) {
+        let mut uploads = self.uploads.lock();
+        if has_large_window(flow) && uploads.iter().all(|known| known.stream_id() != flow.stream_id()) {
+            uploads.push(flow.clone());
+        }
+    }
+
+    /// The stream has ended. The h2 crate would keep it open for as long as it is remembered here.
+    pub fn forget_upload(&self, stream: StreamId) {
+        self.uploads.lock().retain(|flow| flow.stream_id() != stream);
+    }
+
+    /// Makes the h2 crate look again at windows that have become small. True if there were any.
+    ///
+    /// The crate saves up the updates for a large window, and doesn't send them when the window shrinks. The
+    /// client would then wait for them for ever.
+    pub fn reopen_windows(&self) -> bool {
+        let mut uploads = self.uploads.lock();
+        let before = uploads.len();
+        for mut flow in uploads.extract_if(.., |flow| !has_large_window(flow)) {
+            let _zero_is_never_too_much = flow.release_capacity(0);
+        }
+        uploads.len() < before
+    }
+}
+
+fn has_large_window(flow: &FlowControl) -> bool {
+    flow.used_capacity()
+        .saturating_add_signed(flow.available_capacity())
+        > WINDOW_OF_MANY as usize
+}
+
+/// The memory of one stream's head.
+#[derive(Debug)]
+pub struct HeadBudget<'s> {
+    budget: &'s ConnectionBudget,
+    excess: usize,
+}
+
+impl Drop for HeadBudget<'_> {
+    fn drop(&mut self) {
+        self.budget.head_excess.fetch_sub(self.excess, Ordering::Relaxed);
+    }
+}
+
+/// The windows that the client of a connection has.
+#[derive(Debug)]
+pub struct FlowWindows {
+    load: StreamLoad,
+    /// When there were last many streams.
+    many_at: Instant,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum StreamLoad {
+    Few,
+    Many,
+    /// There are few streams again, but the client may still use the large total window. It has used it up
+    /// once it has sent `until` bytes in all.
+    Calming {
+        until: u64,
+    },
+}
+
+/// New windows for each stream, and for all streams together.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct WindowChange {
+    load: StreamLoad,
+    pub stream: Option<u32>,
+    pub total: Option<u32>,
+}
+
+impl FlowWindows {
+    /// The windows of a new connection.
+    pub const FIRST: (u32, u32) = (WINDOW_OF_FEW, TOTAL_OF_FEW);
+
+    pub fn new(now: Instant) -> FlowWindows {
+        FlowWindows {
+            load: StreamLoad::Few,
+            many_at: now,
+        }
+    }
+
+    /// The change that so many streams need. `received` is [`ConnectionBudget::received`].
+    pub fn follow(&mut self, running: usize, received: u64) -> Option<WindowChange> {
+        let many = running > FEW as usize;
+        if self.load == StreamLoad::Few && !many {
+            return None;
+        }
+        let now = Instant::now();
+        if many {
+            self.many_at = now;
+        }
+        let (load, stream, total) = match (self.load, many) {
+            (StreamLoad::Few, true) => (StreamLoad::Many, Some(WINDOW_OF_MANY), Some(TOTAL_OF_MANY)),
+            (StreamLoad::Calming { .. }, true) => (StreamLoad::Many, None, Some(TOTAL_OF_MANY)),
+            (StreamLoad::Many, false) if now - self.many_at >= CALM => {
+                let until = received + u64::from(TOTAL_OF_MANY);
+                (StreamLoad::Calming { until }, None, Some(TOTAL_OF_FEW))
+            }
+            (StreamLoad::Calming { until }, false) if received >= until => {
+                (StreamLoad::Few, Some(WINDOW_OF_FEW), None)
+            }
+            (StreamLoad::Few | StreamLoad::Many | StreamLoad::Calming { .. }, _) => return None,
+        };
+        Some(WindowChange { load, stream, total })
+    }
+
+    /// Notes that the client was told of the change.
+    pub fn set(&mut self, change: WindowChange) {
+        self.load = change.load;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{FlowWindows, StreamLoad, TOTAL_OF_FEW, TOTAL_OF_MANY, WINDOW_OF_FEW, WINDOW_OF_MANY};
+    use std::time::{Duration, Instant};
+
+    fn follow(
+        windows: &mut FlowWindows,
+        running: usize,
+        received: u64,
+    ) -> Option<(Option<u32>, Option<u32>)> {
+        let change = windows.follow(running, received)?;
+        windows.set(change);
+        Some((change.stream, change.total))
+    }
+
+    #[test]
+    fn many_streams_get_small_windows_and_few_get_large_ones_back_once_the_client_has_used_up_its_own() {
+        let mut windows = FlowWindows::new(Instant::now());
+        assert_eq!(follow(&mut windows, 4, 0), None);
+        let many = (Some(WINDOW_OF_MANY), Some(TOTAL_OF_MANY));
+        assert_eq!(follow(&mut windows, 5, 0), Some(many));
+        assert_eq!(follow(&mut windows, 100, 0), None);
+        // A pause between two requests is no change.
+        assert_eq!(follow(&mut windows, 0, 9), None);
+        windows.many_at -= Duration::from_secs(2);
+        assert_eq!(follow(&mut windows, 2, 10), Some((None, Some(TOTAL_OF_FEW))));
+        assert_eq!(follow(&mut windows, 2, u64::from(TOTAL_OF_MANY)), None);
+        let used_up = 10 + u64::from(TOTAL_OF_MANY);
+        assert_eq!(
+            follow(&mut windows, 2, used_up),
+            Some((Some(WINDOW_OF_FEW), None))
+        );
+        assert_eq!(windows.load, StreamLoad::Few);
+    }
+}

@@ -1,0 +1,232 @@
+//! Looks at the heads of requests on their way to the h2 crate, because the crate doesn't tell two things:
+//! whether a path had a fragment, and since when a head has been arriving.
+//!
+//! The gate refuses a target with a fragment, and the h2 crate drops the fragment. So `hpack.rs` reads the
+//! heads too. If it made a mistake, no write would get around a fence, because the gate always judges and
+//! forwards the crate's reading.
+
+use std::io;
+use std::time::Instant;
+
+use super::hpack::HpackPathTable;
+
+/// The client's first bytes (RFC 9113, 3.4).
+const PREFACE_LEN: usize = 24;
+const HEADER_LEN: usize = 9;
+/// For a larger frame the h2 crate ends the connection.
+const FRAME_MAX: usize = HEADER_LEN + 16 * 1024;
+const HEADERS: u8 = 1;
+const CONTINUATION: u8 = 9;
+const END_HEADERS: u8 = 0x4;
+const PADDED: u8 = 0x8;
+const PRIORITY: u8 = 0x20;
+/// How many streams with fragments are remembered until [`FrameScanner::had_fragment`] asks for them.
+const FRAGMENTS_MAX: usize = 1024;
+/// The error of [`FrameScanner::scan`]. Neither a socket nor TLS gives it.
+pub const REFUSED: io::ErrorKind = io::ErrorKind::QuotaExceeded;
+
+/// Follows the frames of one connection.
+#[derive(Debug, Default)]
+pub struct FrameScanner {
+    /// How many of the next bytes hold no head.
+    skip: usize,
+    /// The beginning of a frame that has not come whole: its header, or a frame with a head.
+    part: Vec<u8>,
+    /// The beginning of a head that needs several frames.
+    block: Vec<u8>,
+    block_max: usize,
+    /// More frames of the current head must follow.
+    open: bool,
+    since: Option<Instant>,
+    table: HpackPathTable,
+    /// The streams whose path had a fragment.
+    fragments: Vec<u32>,
+}
+
+impl FrameScanner {
+    /// For a new connection. A compressed head may have `block_max` bytes.
+    pub fn new(block_max: usize) -> FrameScanner {
+        FrameScanner {
+            skip: PREFACE_LEN,
+            block_max,
+            ..FrameScanner::default()
+        }
+    }
+
+    /// Whether the path of this stream had a fragment. Forgets the answer.
+    pub fn had_fragment(&mut self, stream: u32) -> bool {
+        let found = self.fragments.iter().position(|known| *known == stream);
+        found.map(|at| self.fragments.swap_remove(at)).is_some()
+    }
+
+    /// Since when a head has been arriving, or a frame that may hold one.
+    pub fn since(&self) -> Option<Instant> {
+        self.since
+    }
+
+    /// Looks at bytes that were read.
+    ///
+    /// # Errors
+    /// A head is far too large, or too many heads have a fragment. The connection must end.
+    pub fn scan(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        // Whether a frame has ended outside of a head. If a head is arriving now, it began after that frame.
+        let mut began_anew = false;
+        while !bytes.is_empty() {
+            if self.skip > 0 {
+                let skipped = self.skip.min(bytes.len());
+                self.skip -= skipped;
+                bytes = &bytes[skipped..];
+                began_anew |= self.skip == 0 && !self.open;
+            } else if self.part.is_empty()
+                && let Some(len) = frame_len(bytes).filter(|len| *len <= bytes.len())
+                && is_head(bytes)
+            {
+                self.take(&bytes[..len])?;
+                bytes = &bytes[len..];
+                began_anew |= !self.open;
+            } else {
+                // The header comes first, because it tells the frame's length.
+                let wanted = frame_len(&self.part).unwrap_or(HEADER_LEN) - self.part.len();
+                let (more, rest) = bytes.split_at(wanted.min(bytes.len()));
+                self.part.extend_from_slice(more);
+                bytes = rest;
+                began_anew |= self.take_part()? && !self.open;
+            }
+        }
+        let arriving = self.open || !self.part.is_empty();
+        if began_anew || !arriving {
+            self.since = None;
+        }
+        if arriving && self.since.is_none() {
+            self.since = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    /// Looks at `part` after it has grown. True if its frame is whole.
+    fn take_part(&mut self) -> io::Result<bool> {
+        let Some(len) = frame_len(&self.part) else {
+            return Ok(false);
+        };
+        if !is_head(&self.part) || len > FRAME_MAX {
+            self.skip = len - HEADER_LEN;
+            self.part.clear();
+            return Ok(self.skip == 0);
+        }
+        if self.part.len() < len {
+            return Ok(false);
+        }
+        let frame = std::mem::take(&mut self.part);
+        self.take(&frame)?;
+        Ok(true)
+    }
+
+    /// Takes a whole frame with a head, or a part of one.
+    fn take(&mut self, frame: &[u8]) -> io::Result<()> {
+        let (header, payload) = frame.split_at(HEADER_LEN);
+        let (kind, flags) = (header[3], header[4]);
+        let piece = match kind {
+            HEADERS => block_of(payload, flags),
+            _ => payload,
+        };
+        if self.block.len() + piece.len() > self.block_max {
+            return Err(REFUSED.into());
+        }
+        self.open = flags & END_HEADERS == 0;
+        if self.open || !self.block.is_empty() {
+            self.block.extend_from_slice(piece);
+        }
+        if self.open {
+            return Ok(());
+        }
+        let block = std::mem::take(&mut self.block);
+        if self.table.walk(if block.is_empty() { piece } else { &block }) {
+            if self.fragments.len() == FRAGMENTS_MAX {
+                return Err(REFUSED.into());
+            }
+            let stream = [header[5] & 0x7f, header[6], header[7], header[8]];
+            self.fragments.push(u32::from_be_bytes(stream));
+        }
+        Ok(())
+    }
+}
+
+/// The length of the frame, with its header. `None` if the header has not come whole.
+fn frame_len(bytes: &[u8]) -> Option<usize> {
+    let header = bytes.first_chunk::<HEADER_LEN>()?;
+    let [a, b, c, ..] = header.map(usize::from);
+    Some(HEADER_LEN + (a << 16 | b << 8 | c))
+}
+
+fn is_head(frame: &[u8]) -> bool {
+    matches!(frame[3], HEADERS | CONTINUATION)
+}
+
+/// The compressed head in a payload, without padding and priority. For a malformed payload the h2 crate ends
+/// the connection.
+fn block_of(mut payload: &[u8], flags: u8) -> &[u8] {
+    let mut padding = 0;
+    if flags & PADDED != 0
+        && let Some((len, rest)) = payload.split_first()
+    {
+        (padding, payload) = (usize::from(*len), rest);
+    }
+    if flags & PRIORITY != 0 {
+        payload = payload.get(5..).unwrap_or_default();
+    }
+    payload
+        .get(..payload.len().saturating_sub(padding))
+        .unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{END_HEADERS, FrameScanner, HEADER_LEN, HEADERS, PREFACE_LEN};
+
+    /// A head of one indexed field, `:method: GET`.
+    fn head(stream: u8) -> [u8; HEADER_LEN + 1] {
+        [0, 0, 1, HEADERS, END_HEADERS, 0, 0, 0, stream, 0x82]
+    }
+
+    fn heads() -> FrameScanner {
+        let mut heads = FrameScanner::new(1 << 16);
+        heads.scan(&[b' '; PREFACE_LEN]).unwrap();
+        heads
+    }
+
+    #[test]
+    fn the_time_of_a_head_begins_when_the_head_before_it_ends() {
+        let mut heads = heads();
+        heads.scan(&head(1)[..5]).unwrap();
+        for stream in 1..20 {
+            let before = heads.since().unwrap();
+            let next = [&head(2 * stream - 1)[5..], &head(2 * stream + 1)[..5]].concat();
+            heads.scan(&next).unwrap();
+            assert!(heads.since().unwrap() > before);
+        }
+    }
+
+    #[test]
+    fn a_body_in_any_pieces_is_not_taken_for_a_head() {
+        let mut heads = heads();
+        heads.scan(&[0, 0, 9, 0]).unwrap();
+        for piece in [&[0, 0, 0, 0, 1, b'a'][..], b"b", b"c"] {
+            heads.scan(piece).unwrap();
+            assert_eq!(heads.since(), None);
+        }
+    }
+
+    #[test]
+    fn the_time_of_a_head_does_not_begin_anew_with_each_byte() {
+        let mut heads = heads();
+        let whole = head(1);
+        heads.scan(&whole[..1]).unwrap();
+        let since = heads.since();
+        for byte in &whole[1..whole.len() - 1] {
+            heads.scan(&[*byte]).unwrap();
+            assert_eq!(heads.since(), since);
+        }
+        heads.scan(&whole[whole.len() - 1..]).unwrap();
+        assert_eq!(heads.since(), None);
+    }
+}

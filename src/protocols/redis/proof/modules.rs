@@ -1,0 +1,72 @@
+//! Finds the parts of a server that can go on with a command after its client is gone.
+//!
+//! A module can give a command to a thread. A script or a change of a key can start that too, so the modules of the
+//! server count, and not the commands of the session.
+
+use crate::clients::redis::replies::info_fields;
+use crate::config::ProofCoverage;
+use crate::protocols::redis::control::{ControlConnection, ControlError};
+use crate::wire::resp::RespValue;
+
+/// Its answer lists the modules, and every user may send it.
+pub(super) const HELLO: &[&[u8]] = &[b"HELLO", b"2"];
+/// For servers before version 6.
+pub(super) const MODULE_LIST: &[&[u8]] = &[b"MODULE", b"LIST"];
+/// Redis Enterprise, which is also sold as Redis Software and Redis Cloud.
+pub(super) const ENTERPRISE: &str = "enterprise";
+
+/// These modules come with Redis 8 or Valkey. Their threads only read: `VADD … CAS` writes when it replies, and so
+/// only while its client is there.
+const WRITE_IN_PLACE: [&str; 5] = ["vectorset", "lua", "ReJSON", "bf", "timeseries"];
+
+/// All other modules, from an answer to [`HELLO`] or [`MODULE_LIST`]. `None` if the answer has no list.
+pub(super) fn modules(reply: &RespValue) -> Option<Vec<String>> {
+    let RespValue::List(all) = reply.get(b"modules").unwrap_or(reply) else {
+        return None;
+    };
+    // In a cluster, `search` passes changes of an index on to the other nodes.
+    let is_alone = reply.get(b"mode").and_then(RespValue::text) == Some(b"standalone");
+    let name = |module: &RespValue| Some(String::from_utf8_lossy(module.get(b"name")?.text()?).into_owned());
+    let mut names: Vec<String> = all.iter().map(name).collect::<Option<_>>()?;
+    names.retain(|name| !(WRITE_IN_PLACE.contains(&&**name) || is_alone && name == "search"));
+    names.sort();
+    Some(names)
+}
+
+/// The same for the last answer that could have a list.
+pub(super) fn modules_or_unlisted(reply: &RespValue) -> Vec<String> {
+    modules(reply).unwrap_or_else(|| vec![ProofCoverage::UNLISTED.into()])
+}
+
+/// Asks for these modules on the control connection.
+pub(in crate::protocols::redis) async fn query_modules(
+    control: &ControlConnection,
+) -> Result<Vec<String>, ControlError> {
+    let [hello] = control.query_all([HELLO]).await?;
+    modules_after(&hello, control).await
+}
+
+/// The same if the control connection has this answer to [`HELLO`].
+pub(super) async fn modules_after(
+    hello: &RespValue,
+    control: &ControlConnection,
+) -> Result<Vec<String>, ControlError> {
+    match modules(hello) {
+        Some(names) => Ok(names),
+        None => Ok(modules_or_unlisted(&control.query_all([MODULE_LIST]).await?[0])),
+    }
+}
+
+/// The product that has answered `INFO server`, unless it is known to run one command at a time.
+pub(in crate::protocols::redis) fn other_product(info: &RespValue) -> Option<String> {
+    info_fields(info.as_str()?).find_map(|(name, value)| match name.strip_suffix("_version") {
+        Some("redis" | "valkey" | "redict" | "gcc") => None,
+        Some("rlec") => Some(ENTERPRISE.to_owned()),
+        Some(product) => Some(product.to_owned()),
+        // Its proxies make the answer up, and name no version of their own.
+        None if name == "redis_build_id" && value.len() > 16 && value.bytes().all(|digit| digit == b'0') => {
+            Some(ENTERPRISE.to_owned())
+        }
+        None => None,
+    })
+}

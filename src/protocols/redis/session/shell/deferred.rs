@@ -1,0 +1,72 @@
+//! Replies that stand behind a value which is not ready yet. Their commands are settled already, so the wait delays
+//! only this client.
+
+use std::collections::VecDeque;
+use std::task::{Context, Poll};
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+
+/// The parts in their order.
+#[derive(Default)]
+pub struct DeferredReplies {
+    /// The lock is there because a session waits for its client through a shared reference.
+    parts: Mutex<VecDeque<DeferredPart>>,
+    /// The size of all parts that were ever added, which is at least that of the present ones.
+    len: usize,
+}
+
+enum DeferredPart {
+    Ready(Vec<u8>),
+    Awaited(BoxFuture<'static, Vec<u8>>),
+}
+
+/// What a value is counted as until it is ready.
+const AWAITED_BYTES: usize = 4096;
+
+impl DeferredReplies {
+    #[cold]
+    pub fn push(&mut self, bytes: &[u8]) {
+        self.len += bytes.len();
+        match self.parts.get_mut().back_mut() {
+            Some(DeferredPart::Ready(last)) => last.extend_from_slice(bytes),
+            _ => self
+                .parts
+                .get_mut()
+                .push_back(DeferredPart::Ready(bytes.to_vec())),
+        }
+    }
+
+    pub fn push_awaited(&mut self, value: BoxFuture<'static, Vec<u8>>) {
+        self.len += AWAITED_BYTES;
+        self.parts.get_mut().push_back(DeferredPart::Awaited(value));
+    }
+
+    pub fn bytes_max(&self) -> usize {
+        self.len
+    }
+
+    /// Moves the parts that are ready from the front to `out`. True if none is left.
+    #[cold]
+    pub fn take_ready(&mut self, out: &mut Vec<u8>) -> bool {
+        let parts = self.parts.get_mut();
+        while let Some(DeferredPart::Ready(bytes)) = parts.front() {
+            out.extend_from_slice(bytes);
+            parts.pop_front();
+        }
+        parts.is_empty()
+    }
+
+    /// Whether the first part is ready. If not, this task is woken once it is.
+    #[cold]
+    pub fn is_ready(&self, cx: &mut Context<'_>) -> bool {
+        let mut parts = self.parts.lock();
+        if let Some(DeferredPart::Awaited(value)) = parts.front_mut() {
+            let Poll::Ready(value) = value.as_mut().poll(cx) else {
+                return false;
+            };
+            parts[0] = DeferredPart::Ready(value);
+        }
+        true
+    }
+}

@@ -1,0 +1,133 @@
+//! What the client of a session that ends still gets: the answers to its last statements, and the error.
+
+use super::connections::SqlClientConn;
+use super::effect::StatementOutcome;
+use crate::base::Reason;
+use crate::wire::conversation::{ClientInput, ServerActivity, SqlConversation};
+
+/// The answers that the client gets before the gate's error.
+pub struct FinalResponses<C> {
+    bytes: Vec<u8>,
+    /// The session as the client sees it after these bytes.
+    seen: C,
+    /// Further answers are thrown away.
+    pub is_full: bool,
+    /// A statement may have succeeded whose answer is not among these bytes.
+    pub is_incomplete: bool,
+    failure: Option<TrailingErrors<C>>,
+}
+
+/// Errors at the end of the answers. The gate has most likely caused them, so its own text replaces them.
+struct TrailingErrors<C> {
+    /// The length of the answers, and the client's view, before the first of these errors.
+    len: usize,
+    seen: C,
+    /// The last message was an error. The next one only says that the server is ready.
+    awaits_ready: bool,
+}
+
+impl<C: SqlConversation> FinalResponses<C> {
+    pub fn new(bytes: Vec<u8>, seen: C) -> Self {
+        FinalResponses {
+            bytes,
+            seen,
+            is_full: false,
+            is_incomplete: false,
+            failure: None,
+        }
+    }
+
+    pub fn begin_message(&mut self, is_error: bool, after: &C) {
+        match &mut self.failure {
+            // The rest of a batch is rolled back with its failed statement.
+            Some(failure) if after.has_batch() && after.in_transaction() => failure.awaits_ready = false,
+            Some(failure) if is_error || failure.awaits_ready => failure.awaits_ready = is_error,
+            // A later statement of a pipeline may have succeeded. The client has to learn that.
+            Some(_) => self.failure = None,
+            None => {
+                self.failure = is_error.then(|| TrailingErrors {
+                    len: self.bytes.len(),
+                    seen: self.seen.clone(),
+                    awaits_ready: true,
+                });
+            }
+        }
+    }
+
+    pub fn keep(&mut self, piece: &[u8], after: &C) {
+        // A message that has begun gets more room, because an error can only follow a whole one.
+        let room = KEPT_MAX * if self.seen.is_receiving() { 2 } else { 1 };
+        self.is_full |= self.bytes.len() > room;
+        self.is_incomplete |= self.is_full && self.failure.is_none();
+        if !self.is_full {
+            self.bytes.extend_from_slice(piece);
+            self.seen.clone_from(after);
+        }
+    }
+
+    /// Of the statements that the gate's error answers, once the server has finished. `is_aborted` says that the server
+    /// has undone all their work.
+    pub(super) fn effect(&self, is_aborted: bool) -> StatementOutcome {
+        let seen = self.failure.as_ref().map_or(&self.seen, |failure| &failure.seen);
+        if self.is_incomplete {
+            StatementOutcome::Unknown
+        } else if is_aborted || seen.activity() == ServerActivity::Idle {
+            StatementOutcome::Nothing
+        } else {
+            StatementOutcome::Partial
+        }
+    }
+
+    /// Sends the answers, and the error as soon as the client would read it. Without a `text`, there is no error.
+    pub async fn deliver(
+        mut self,
+        mut client: SqlClientConn,
+        reason: Reason,
+        text: Option<&str>,
+    ) -> Option<()> {
+        if let Some(failure) = self.failure.take() {
+            self.bytes.truncate(failure.len);
+            self.seen = failure.seen;
+        }
+        client
+            .stream
+            .write_all(&std::mem::take(&mut self.bytes))
+            .await
+            .ok()?;
+        let error = loop {
+            let Some(text) = text else {
+                break Vec::new();
+            };
+            if self.seen.is_receiving() || self.seen.activity() == ServerActivity::Closing {
+                break Vec::new();
+            }
+            if let Some(error) = self.seen.error(reason, text) {
+                break error;
+            }
+            match self.seen.peek(client.inbox.filled()).ok()? {
+                ClientInput::Piece(len) | ClientInput::ForGate(len) => {
+                    self.seen.send(&client.inbox.filled()[..len]);
+                    client.inbox.consume(len);
+                }
+                // An idle client has to notice that its server is gone, so that a pool can replace it.
+                ClientInput::Incomplete if reason == Reason::UpstreamUnreachable => break Vec::new(),
+                ClientInput::Incomplete => {
+                    tokio::task::yield_now().await;
+                    client
+                        .stream
+                        .read(&mut client.inbox)
+                        .await
+                        .ok()
+                        .filter(|len| *len > 0)?;
+                }
+                ClientInput::Quit | ClientInput::Early => return None,
+            }
+        };
+        client.stream.write_all(&error).await.ok()?;
+        client.close(&[]).await;
+        Some(())
+    }
+}
+
+/// So many bytes of answers are kept for the client. The rest is thrown away.
+const KEPT_MAX: usize = 192 * 1024;

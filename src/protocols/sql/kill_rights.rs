@@ -1,0 +1,45 @@
+//! Which sessions the gate's own user can end, as far as the last trial of its login has shown.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// None before the first trial. The flags protect no other data.
+#[derive(Debug, Default)]
+#[doc(hidden)]
+pub struct KillRights {
+    own_sessions: AtomicBool,
+    all_sessions: AtomicBool,
+}
+
+/// The result of one trial. It counts when it is dropped, so a trial that is given up leaves no old result.
+pub(super) struct RightsTrial<'r> {
+    kill_rights: &'r KillRights,
+    pub has_logged_in: bool,
+    pub has_rights: bool,
+}
+
+impl KillRights {
+    pub(super) fn begin_trial(&self) -> RightsTrial<'_> {
+        RightsTrial {
+            kill_rights: self,
+            has_logged_in: false,
+            has_rights: false,
+        }
+    }
+
+    pub(super) fn has_own_sessions(&self) -> bool {
+        self.own_sessions.load(Relaxed)
+    }
+
+    /// It may only see some of them. New holders then wait for their end.
+    pub(super) fn has_all_sessions(&self) -> bool {
+        self.all_sessions.load(Relaxed)
+    }
+}
+
+impl Drop for RightsTrial<'_> {
+    fn drop(&mut self) {
+        self.kill_rights.own_sessions.store(self.has_logged_in, Relaxed);
+        self.kill_rights.all_sessions.store(self.has_rights, Relaxed);
+    }
+}

@@ -1,0 +1,10 @@
+//! An older way to ask a seat to join.
+
+use crate::decide::membership::{JoinPurpose, Membership, ProposedToken};
+
+impl Membership {
+    /// Asks to join. The fence must be away.
+    pub fn join(&mut self, offer: Option<ProposedToken>) {
+        self.join_for(offer.map_or(JoinPurpose::ANY, JoinPurpose::from));
+    }
+}

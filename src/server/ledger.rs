@@ -1,0 +1,257 @@
+//! The first step of a start and the last one of a stop: opens the configured store and makes the keeper with
+//! its marks, and closes the store.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+
+use super::empty_start::{self, PreviousRun};
+use super::{OnPause, ServerError};
+use crate::config::{EtcdLedgerConfig, LedgerConfig};
+use crate::decide::owner::take_over;
+use crate::decide::rules::{IncomparableMarks, TokenKinds};
+use crate::gate::GateConfig;
+use crate::marks::keeper::{CurrentKeeper, Keeper, LoadedMarks};
+use crate::marks::ledger::etcd::{
+    EtcdAgent, EtcdHealth, EtcdLedgerLogin, EtcdLedgerSettings, OwnershipEvent,
+};
+use crate::marks::ledger::file::FileLedger;
+use crate::marks::ledger::memory::MemoryLedger;
+use crate::marks::ledger::{FoundId, Ledger, MarksId, MetadataStore, RunMarker, SettleAfter};
+use crate::observe::events::InstanceRole;
+use crate::observe::{Metrics, ProgressLine, instance, record};
+
+/// A store that is open.
+pub struct OpenedLedger {
+    /// Has the keeper. With a shared store, it is vacant until this instance is the owner.
+    pub current_keeper: Arc<CurrentKeeper>,
+    /// With a shared store: the agent that watches the ownership, and its events.
+    pub shared: Option<(Arc<EtcdAgent>, UnboundedReceiver<OwnershipEvent>)>,
+    /// How long the next run has to wait after a crash of this one.
+    pub settle_after: SettleAfter,
+}
+
+/// Closes the store once: at the end of the process, or earlier to hand a shared store over.
+pub struct LedgerCloser {
+    current_keeper: Arc<CurrentKeeper>,
+    agent: Option<Arc<EtcdAgent>>,
+    outcome: Option<Result<(), ServerError>>,
+}
+
+impl LedgerCloser {
+    /// Whether other instances can own the marks.
+    pub fn is_shared(&self) -> bool {
+        self.agent.is_some()
+    }
+
+    /// Closes a shared store, so that another instance takes over while this one still finishes its reads.
+    /// The keeper must be sealed. `clean` says that it was settled after that.
+    pub fn hand_over(&mut self, clean: bool) {
+        if self.is_shared() && self.outcome.is_none() {
+            self.outcome = Some(self.close(clean));
+        }
+    }
+
+    /// Closes the store if that has not happened yet, and notes there whether all was settled.
+    ///
+    /// # Errors
+    /// The store could not be closed, or the stop was unclean.
+    pub fn finish(mut self) -> Result<(), ServerError> {
+        let clean = self.current_keeper.get().is_settled();
+        self.outcome.take().unwrap_or_else(|| self.close(clean))
+    }
+
+    fn close(&self, clean: bool) -> Result<(), ServerError> {
+        let keeper = self.current_keeper.get();
+        let closed = keeper.close(clean);
+        if let Some(agent) = &self.agent {
+            agent.stop();
+        }
+        closed?;
+        if clean {
+            return Ok(());
+        }
+        Err(ServerError::Unclean {
+            in_flight: keeper.in_flight(),
+            in_doubt: keeper.in_doubt(),
+            hold_ms: keeper.recovery_wait_left().as_millis(),
+        })
+    }
+}
+
+impl OpenedLedger {
+    /// What closes this store.
+    pub fn closer(&self) -> LedgerCloser {
+        LedgerCloser {
+            current_keeper: Arc::clone(&self.current_keeper),
+            agent: self.agent(),
+            outcome: None,
+        }
+    }
+
+    /// The agent that watches the ownership of a shared store.
+    pub fn agent(&self) -> Option<Arc<EtcdAgent>> {
+        self.shared.as_ref().map(|(agent, _)| Arc::clone(agent))
+    }
+}
+
+/// How long raises have to wait at the start, because the earlier run may have left writes that still take
+/// effect (S10).
+pub fn crash_wait_of(found: RunMarker, settle_after: Duration) -> Duration {
+    take_over(Some(found), settle_after).hold
+}
+
+/// Opens the configured store.
+///
+/// # Errors
+/// The store is damaged, another process uses it, or its marks can't be compared with the tokens of the
+/// rules. It is no error if etcd can't be reached.
+pub fn open(
+    config: &GateConfig,
+    on_pause: OnPause,
+    metrics: &Arc<Metrics>,
+) -> Result<OpenedLedger, ServerError> {
+    check_folder(config)?;
+    let longest = SettleAfter::new(on_pause.settle_after(config));
+    let settle_after = longest.get();
+    let (marks, ledger, found) = match &config.store {
+        LedgerConfig::Etcd(store) => return open_etcd(store, config, longest, metrics),
+        LedgerConfig::File { path } => {
+            open_file(path, &TokenKinds::of(config.fences()), settle_after, metrics)?
+        }
+        LedgerConfig::Memory => {
+            let (clean, settle_after) = (true, Duration::ZERO);
+            let ledger: Arc<dyn Ledger> = Arc::new(MemoryLedger::new());
+            (LoadedMarks::default(), ledger, RunMarker { clean, settle_after })
+        }
+    };
+    let metadata_lists = match &config.store {
+        LedgerConfig::File { path } => MetadataStore::in_folder(path),
+        LedgerConfig::Etcd(_) | LedgerConfig::Memory => MetadataStore::in_memory(),
+    };
+    if let Err(error) = metadata_lists.all() {
+        // This run has sent nothing, so the store keeps the note of the earlier run.
+        ledger.close(found.clean)?;
+        return Err(metadata_error(&error));
+    }
+    let predecessor =
+        empty_start::detect(&config.store, &*ledger, &metadata_lists, metrics).unwrap_or_else(|error| {
+            tracing::warn!(%error, "it is not known whether the marks are empty");
+            PreviousRun::Gate
+        });
+    let hold = crash_wait_of(found, settle_after);
+    let keeper = Keeper::new(marks, ledger, Arc::clone(metrics), hold);
+    if !hold.is_zero() {
+        let waits = !keeper.recovery_wait_left().is_zero();
+        let hold = if waits { hold } else { Duration::ZERO };
+        let why = predecessor.explain_wait(&keeper, record::STARTED_AFTER_CRASH);
+        tracing::warn!(?hold, "{why}");
+        if !waits {
+            // That run used nothing, so its `settle_after` doesn't count any more.
+            let _only_a_longer_wait = keeper.record_settle_after(settle_after);
+        }
+    }
+    metrics
+        .events
+        .ownership(InstanceRole::Active, "the marks belong to this gate alone");
+    Ok(OpenedLedger {
+        current_keeper: CurrentKeeper::of_ledger(keeper, Arc::new(metadata_lists), EtcdHealth::default()),
+        shared: None,
+        settle_after: longest,
+    })
+}
+
+/// Refuses a folder without the marks of `store.id`, and changes nothing in it.
+pub(crate) fn check_folder(config: &GateConfig) -> Result<(), ServerError> {
+    let (LedgerConfig::File { path }, Some(id)) = (&config.store, config.marks_id()) else {
+        return Ok(());
+    };
+    let folder = std::path::absolute(path).unwrap_or_else(|_| path.clone());
+    let found = FoundId::in_folder(path).map_err(|error| metadata_error(&error))?;
+    let checked = MarksId::new(id).check(found);
+    checked.map_err(|wrong| ServerError::OtherKinds(format!("{}: {wrong}", folder.display())))
+}
+
+/// A gate that can't read its memos, or whose rules don't fit them, doesn't serve (S14).
+pub(super) fn metadata_error(error: &impl std::error::Error) -> ServerError {
+    ServerError::OtherKinds(error.to_string())
+}
+
+fn open_file(
+    path: &Path,
+    kinds: &TokenKinds,
+    settle_after: Duration,
+    metrics: &Arc<Metrics>,
+) -> Result<(LoadedMarks, Arc<dyn Ledger>, RunMarker), ServerError> {
+    let is_new = !path.join("marks").exists();
+    let metrics = Arc::clone(metrics);
+    let on_commit = Arc::new(move |took| metrics.commit_seconds.observe(took));
+    let (mut marks, mut misfits) = (LoadedMarks::default(), IncomparableMarks::default());
+    let progress = ProgressLine::start("checking and reading the marks", None);
+    let (ledger, found) = FileLedger::open_as(true, path, settle_after, on_commit, &mut |name, mark| {
+        progress.advance();
+        misfits.check_mark(kinds, name, mark.format);
+        marks.load(name, mark.token)
+    })?;
+    drop(progress);
+    if let Some(complaint) = misfits.complaint() {
+        // This run has sent nothing, so the store keeps the note of the earlier run.
+        ledger.close(found.clean)?;
+        return Err(ServerError::OtherKinds(complaint));
+    }
+    let folder = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    if !is_new {
+        tracing::info!(folder = %folder.display(), "the marks were read");
+    }
+    Ok((marks, Arc::new(ledger), found))
+}
+
+fn open_etcd(
+    store: &EtcdLedgerConfig,
+    config: &GateConfig,
+    settle_after: SettleAfter,
+    metrics: &Arc<Metrics>,
+) -> Result<OpenedLedger, ServerError> {
+    let of_commits = Arc::clone(metrics);
+    let on_commit = Arc::new(move |took| of_commits.commit_seconds.observe(took));
+    let (sender, events) = unbounded_channel();
+    metrics
+        .events
+        .ownership(InstanceRole::Standby, "it has not owned the marks yet");
+    metrics.owner.show();
+    let agent = EtcdAgent::start_as(
+        config.are_all_active(),
+        config.marks_id().map(MarksId::new),
+        settings(store, settle_after.clone()),
+        on_commit,
+        sender,
+    )?;
+    Ok(OpenedLedger {
+        current_keeper: CurrentKeeper::of_ledger(
+            Keeper::vacant(Arc::clone(metrics)),
+            agent.metadata(),
+            agent.health(),
+        ),
+        shared: Some((Arc::new(agent), events)),
+        settle_after,
+    })
+}
+
+/// The settings of the ledger in etcd.
+pub fn settings(store: &EtcdLedgerConfig, settle_after: SettleAfter) -> EtcdLedgerSettings {
+    let secure = store.endpoints.iter().any(|url| url.starts_with("https://"));
+    EtcdLedgerSettings {
+        endpoints: store.endpoints.clone(),
+        prefix: store.prefix.clone(),
+        owner_ttl: store.owner_ttl,
+        login: store.user.as_ref().map(|user| EtcdLedgerLogin {
+            username: user.name.clone(),
+            password: user.password.clone(),
+        }),
+        tls: secure.then(|| store.tls.clone()),
+        settle_after,
+        instance: instance(),
+    }
+}

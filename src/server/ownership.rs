@@ -1,0 +1,203 @@
+//! Follows the ownership of a shared store. Each time this instance becomes the owner, a tenure begins, with
+//! a new keeper. When the tenure ends, its flights end too. This runs until the end of the process, also
+//! while a stop waits for requests in flight.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use arc_swap::ArcSwap;
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::task::JoinSet;
+
+use super::core::{CoreMessage, WorkerCores};
+use super::empty_start::{self, PreviousRun};
+use super::kill_timer::KillTimer;
+use super::ledger::{crash_wait_of, metadata_error};
+use super::naming::{NamingSync, RecallError, etcd_retry, run_blocking};
+use super::proof::ProofCoordinator;
+use super::{OnPause, ServerError, end_crash_wait};
+use crate::config::LedgerConfig;
+use crate::decide::rules::IncomparableMarks;
+use crate::marks::keeper::{CurrentKeeper, Keeper, LoadedMarks};
+use crate::marks::ledger::etcd::{EtcdLedger, EtcdOpenError, OwnershipEvent};
+use crate::marks::ledger::{Ledger, Mark, MetadataError, RunMarker, SettleAfter};
+use crate::observe::events::InstanceRole;
+use crate::observe::{Metrics, OwnershipChange, record};
+use crate::server::admin::EffectiveConfig;
+
+/// What a tenure needs, and what it changes.
+pub struct OwnershipFollower {
+    pub current_keeper: Arc<CurrentKeeper>,
+    pub proof: Arc<ProofCoordinator>,
+    pub cores: WorkerCores,
+    pub metrics: Arc<Metrics>,
+    /// The present configuration: its rules must be able to read the stored marks.
+    pub effective: Arc<ArcSwap<EffectiveConfig>>,
+    /// What a crash has to be waited out for.
+    pub settle_after: SettleAfter,
+    pub on_pause: OnPause,
+    /// The configured store, until a tenure has found out whether its marks are empty.
+    pub unexamined: Option<LedgerConfig>,
+    pub naming: Arc<Mutex<NamingSync>>,
+    /// Waits for the end of the wait after a crash. Replacing the set aborts the task.
+    pub crash_wait: JoinSet<()>,
+}
+
+impl OwnershipFollower {
+    /// Reacts to the events of the store. Returns when this instance can't go on.
+    pub async fn follow(mut self, mut events: UnboundedReceiver<OwnershipEvent>) -> ServerError {
+        while let Some(event) = events.recv().await {
+            match event {
+                OwnershipEvent::Elected {
+                    ledger,
+                    marks,
+                    found,
+                    answered_at,
+                } => {
+                    let predecessor = self.detect_empty_start(&ledger).await;
+                    let _no_reload = match self.recall_names(&ledger).await {
+                        Ok(Some(naming)) => naming,
+                        Ok(None) => continue,
+                        Err(error) => {
+                            // This tenure has sent nothing, so the store keeps the note of the owner before.
+                            let _only_a_longer_wait = ledger.close(found.clean);
+                            return metadata_error(&error);
+                        }
+                    };
+                    if let Err(failure) = self.begin(ledger, marks, found, predecessor, answered_at) {
+                        return failure;
+                    }
+                }
+                OwnershipEvent::Lapsed => {
+                    self.report_change(OwnershipChange::Lapsed, "it could not renew its lease in time");
+                    tracing::warn!("{}", record::LEASE_EXPIRED);
+                    self.current_keeper.get().expire();
+                    self.cores.broadcast(|| CoreMessage::OwnershipLost);
+                }
+                OwnershipEvent::Regained => {
+                    self.report_change(OwnershipChange::Regained, "its lease was renewed after all");
+                    tracing::info!("{}", record::REGAINED);
+                }
+                OwnershipEvent::Ended(why) => self.end(&why),
+                OwnershipEvent::Fatal(error) => return ServerError::OpenEtcd(error),
+            }
+        }
+        // The sender lives longer than this task, unless its thread has failed.
+        ServerError::OpenEtcd(EtcdOpenError::Failed(
+            "the thread for the marks in etcd has ended by itself; this is a bug".to_owned(),
+        ))
+    }
+
+    /// If etcd doesn't answer, the next tenure asks again.
+    async fn detect_empty_start(&mut self, ledger: &Arc<EtcdLedger>) -> PreviousRun {
+        let Some(store) = self.unexamined.take() else {
+            return PreviousRun::Gate;
+        };
+        let ledger = Arc::clone(ledger);
+        let metadata_lists = Arc::clone(self.current_keeper.metadata_lists());
+        let metrics = Arc::clone(&self.metrics);
+        let examine = move || {
+            empty_start::detect(&store, &*ledger, &metadata_lists, &metrics).map_err(|_| Box::new(store))
+        };
+        match tokio::task::spawn_blocking(examine).await {
+            Ok(Ok(predecessor)) => return predecessor,
+            Ok(Err(store)) => self.unexamined = Some(*store),
+            Err(_panic) => {}
+        }
+        PreviousRun::Gate
+    }
+
+    /// Takes over the names that other gates have used. `None` if the tenure ends before etcd answers.
+    async fn recall_names(
+        &self,
+        ledger: &Arc<EtcdLedger>,
+    ) -> Result<Option<OwnedMutexGuard<NamingSync>>, RecallError> {
+        let mut retry = etcd_retry();
+        while ledger.over().is_none() {
+            let marks = Arc::clone(ledger);
+            let recall = move |naming: &mut NamingSync| naming.recall(&*marks);
+            match run_blocking(Arc::clone(&self.naming).lock_owned().await, recall).await {
+                (naming, Ok(())) => return Ok(Some(naming)),
+                (_, Err(RecallError::Metadata(MetadataError::Unavailable(why)))) => {
+                    tracing::debug!(why, "the earlier names can't be read yet")
+                }
+                (_, Err(lasting)) => return Err(lasting),
+            }
+            tokio::time::sleep(retry.next()).await;
+        }
+        Ok(None)
+    }
+
+    fn begin(
+        &mut self,
+        ledger: Arc<EtcdLedger>,
+        stored: Vec<(String, Mark)>,
+        found: RunMarker,
+        predecessor: PreviousRun,
+        answered_at: Instant,
+    ) -> Result<(), ServerError> {
+        let mut marks = LoadedMarks::default();
+        let (effective, mut misfits) = (self.effective.load(), IncomparableMarks::default());
+        for (name, mark) in &stored {
+            misfits.check_mark(&effective.kinds, name, mark.format);
+            marks.load(name, mark.token);
+        }
+        let fitting = misfits
+            .complaint()
+            .map(ServerError::OtherKinds)
+            .map_or(Ok(()), Err);
+        if let Err(failure) = fitting.and_then(|()| self.start_kill_timer(&ledger)) {
+            // This tenure has sent nothing, so the store keeps the note of the owner before.
+            ledger.close(found.clean)?;
+            return Err(failure);
+        }
+        let hold = ledger.overlap() + crash_wait_of(found, self.settle_after.get());
+        let keeper = Keeper::since(answered_at, marks, ledger, Arc::clone(&self.metrics), hold);
+        if keeper.fences.is_one_of_several {
+            tracing::info!(active = "all", "{}", record::ELECTED);
+        } else if hold.is_zero() {
+            tracing::info!(fences = keeper.fences(), "{}", record::ELECTED);
+        } else {
+            if predecessor == PreviousRun::Nobody {
+                tracing::info!(fences = 0, "{}", record::ELECTED);
+            }
+            let why = predecessor.explain_wait(&keeper, record::ELECTED_AFTER_CRASH);
+            tracing::warn!(fences = keeper.fences(), ?hold, "{why}");
+        }
+        self.report_change(OwnershipChange::Elected, "it owns the marks");
+        self.crash_wait = JoinSet::new();
+        let ending = end_crash_wait(Arc::clone(&keeper), self.settle_after.clone());
+        self.crash_wait.spawn(ending);
+        self.proof.replace_keeper(keeper)
+    }
+
+    fn start_kill_timer(&self, ledger: &EtcdLedger) -> Result<(), ServerError> {
+        if self.on_pause == OnPause::Die {
+            ledger.set_watchdog(Box::new(KillTimer::new(self.cores.clone())?));
+            tracing::info!(
+                "if this process is paused past store.owner_ttl, the kernel kills it; let a service manager restart it"
+            );
+        }
+        Ok(())
+    }
+
+    fn end(&mut self, why: &str) {
+        tracing::warn!(why, "{}", record::STANDBY);
+        self.report_change(OwnershipChange::Ended, why);
+        self.crash_wait = JoinSet::new();
+        self.current_keeper
+            .replace(Keeper::vacant(Arc::clone(&self.metrics)));
+        self.cores.broadcast(|| CoreMessage::OwnershipLost);
+    }
+
+    /// Counts the change of ownership, and reports it as an event.
+    fn report_change(&self, change: OwnershipChange, why: &str) {
+        let role = match change {
+            OwnershipChange::Elected | OwnershipChange::Regained => InstanceRole::Active,
+            OwnershipChange::Lapsed | OwnershipChange::Ended => InstanceRole::Standby,
+        };
+        self.metrics.owner.count(change);
+        self.metrics.events.ownership(role, why);
+    }
+}

@@ -1,0 +1,97 @@
+//! What the user of `fencegate lock-down` asks of each store.
+
+use std::io;
+use std::path::Path;
+
+use ipnet::IpNet;
+
+use super::drafting::source_address_for_store;
+use crate::endpoint::Endpoint;
+use crate::setup::draft::existing::{ExistingConfig, ExistingListener};
+use crate::setup::draft::{absolute_path, run_line};
+
+/// The options of `fencegate lock-down`.
+pub(crate) struct LockDownOptions {
+    /// The whole path of the configuration.
+    pub(super) file: String,
+    pub(super) existing: ExistingConfig,
+    pub direction: LockDownDirection,
+    /// The addresses of all gates. If there are none, the gate runs on this host.
+    pub gates: Vec<IpNet>,
+    /// The name that `mc` has for the store.
+    pub alias: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LockDownDirection {
+    Close,
+    Open,
+}
+
+impl LockDownOptions {
+    pub(crate) fn new(file: &Path, existing: ExistingConfig) -> io::Result<LockDownOptions> {
+        Ok(LockDownOptions {
+            file: absolute_path(file)?,
+            existing,
+            direction: LockDownDirection::Close,
+            gates: Vec::new(),
+            alias: ALIAS.into(),
+        })
+    }
+
+    /// The listeners with these names, or else all that fence anything.
+    pub(crate) fn listeners(&self, names: &[String]) -> io::Result<Vec<&ExistingListener>> {
+        let all = self.existing.listeners();
+        if names.is_empty() {
+            return Ok(all
+                .iter()
+                .filter(|one| one.fenced_rules().next().is_some())
+                .collect());
+        }
+        let named = |name: &String| {
+            all.iter().find(|one| one.name == *name).ok_or_else(|| {
+                let known: Vec<_> = all.iter().map(|one| &*one.name).collect();
+                io::Error::other(format!(
+                    "the file has no listener {name:?}, only {}",
+                    known.join(", ")
+                ))
+            })
+        };
+        names.iter().map(named).collect()
+    }
+
+    /// The addresses that stay open. `seen` is this host's, if the store has said it.
+    pub(super) async fn gates_at(&self, store: &Endpoint, seen: Option<IpNet>) -> io::Result<Vec<IpNet>> {
+        if !self.gates.is_empty() {
+            return Ok(self.gates.clone());
+        }
+        if self.existing.may_have_several_gates() && self.direction == LockDownDirection::Close {
+            return Err(io::Error::other(
+                "the marks are in etcd, so there may be several gates; name the address of each with --gate",
+            ));
+        }
+        Ok(vec![match seen {
+            Some(address) => address,
+            None => source_address_for_store(store).await?.into(),
+        }])
+    }
+
+    /// The indented line that runs this listener's script.
+    pub(super) fn run_line(&self, listener: &str) -> String {
+        let line = run_line(&self.file, listener);
+        match self.direction {
+            LockDownDirection::Close => line,
+            LockDownDirection::Open => line + " --undo",
+        }
+    }
+}
+
+/// A single address has no length behind it.
+pub(super) fn format_network(network: &IpNet) -> String {
+    match network.prefix_len() == network.max_prefix_len() {
+        true => network.addr().to_string(),
+        false => network.to_string(),
+    }
+}
+
+pub(crate) const ALIAS: &str = "store";

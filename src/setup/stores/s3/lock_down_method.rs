@@ -1,0 +1,146 @@
+//! Which lock-down `init` gives a listener for S3, and its step.
+
+use std::io;
+
+use super::keys::KeyFiles;
+use super::lock_down::{by_bucket_policy, by_own_user, by_secret, is_by_network};
+use super::own_signature::sts_of;
+use super::policy::PolicyResources;
+use super::{S3Product, minio};
+use crate::base::lock_down::LockDown;
+use crate::clients::aws::S3Keys;
+use crate::clients::http::HttpStoreLogin;
+use crate::report::is_copied_user;
+use crate::setup::draft::ConfigDraft;
+use crate::setup::draft::existing::ExistingListener;
+use crate::setup::stores::drafting::{read_secret_file, source_address_for_store};
+use crate::setup::stores::firewall::Firewall;
+use crate::setup::stores::location::HttpLocation;
+use crate::setup::stores::lock_down_options::ALIAS;
+
+pub(super) enum S3LockDownMethod {
+    /// The store denies each write of the job that lacks the secret in this file.
+    Secret {
+        file: String,
+    },
+    /// The job's user loses its writes, and the gate gets another user. It has no files if it has a role.
+    OwnUser {
+        of_gate: Option<KeyFiles>,
+    },
+    Network,
+}
+
+impl S3LockDownMethod {
+    /// `keys` are the job's permanent ones. Without them, the policy must go to a role that we don't know.
+    pub fn of_new(
+        draft: &mut ConfigDraft,
+        listener: &str,
+        (bucket, product): (&HttpLocation<'_>, S3Product),
+        keys: Option<&S3Keys>,
+    ) -> io::Result<S3LockDownMethod> {
+        Ok(match (draft.options.lock_down, keys) {
+            (Some(LockDown::Network), _) | (None, None) => S3LockDownMethod::Network,
+            _ if product.has_conditions() => S3LockDownMethod::Secret {
+                file: draft.referer_file()?,
+            },
+            (_, None) => S3LockDownMethod::Network,
+            // Such a store may have no policy for all buckets.
+            (None, _) if bucket.path.is_empty() => S3LockDownMethod::Network,
+            (_, Some(_)) if draft.options.role.source().is_some() => {
+                S3LockDownMethod::OwnUser { of_gate: None }
+            }
+            (_, Some(keys)) => S3LockDownMethod::OwnUser {
+                of_gate: Some(KeyFiles::add(draft, listener, keys)?),
+            },
+        })
+    }
+
+    /// A listener of an earlier version gets the secret that it lacks.
+    pub fn of_existing(
+        draft: &mut ConfigDraft,
+        listener: &ExistingListener,
+        product: S3Product,
+    ) -> io::Result<S3LockDownMethod> {
+        let of_gate = KeyFiles::of_gate(listener);
+        if of_gate
+            .iter()
+            .any(|files| read_secret_file(&files.access).is_ok_and(|user| is_copied_user(&user)))
+        {
+            draft.steps.add_note("S3: until step 4, the gate has the rights that its first lock-down has copied. So step 3 may fail.");
+        }
+        Ok(match listener.referer_file() {
+            _ if draft.locks_down_network(is_by_network(listener)) => S3LockDownMethod::Network,
+            Some(file) => S3LockDownMethod::Secret { file: file.into() },
+            None if product.has_conditions() => S3LockDownMethod::Secret {
+                file: draft.add_referer_file(listener)?,
+            },
+            None => S3LockDownMethod::OwnUser { of_gate },
+        })
+    }
+
+    pub fn referer_file(&self) -> Option<&str> {
+        match self {
+            S3LockDownMethod::Secret { file } => Some(file),
+            S3LockDownMethod::OwnUser { .. } | S3LockDownMethod::Network => None,
+        }
+    }
+
+    pub async fn add_step(
+        &self,
+        draft: &mut ConfigDraft,
+        listener: &str,
+        buckets: &[HttpLocation<'_>],
+        product: S3Product,
+    ) -> io::Result<()> {
+        let first = &buckets[0];
+        let paths = Vec::from_iter(
+            buckets
+                .iter()
+                .map(|bucket| format!("/{}/{{*key}}", bucket.path_or("{bucket}"))),
+        );
+        let places = PolicyResources::of(paths.iter().map(String::as_str));
+        let has_keys = matches!(&first.login, HttpStoreLogin::S3(keys) if !keys.are_temporary());
+        let step = match self {
+            S3LockDownMethod::Secret { file } => {
+                draft.steps.add_risk("S3: a job can read the lock-down's secret in its policy. That stops mistakes, not a hostile job.");
+                match product == S3Product::Minio && has_keys {
+                    true => minio::text(ALIAS, &draft.run_line(listener)),
+                    false => by_secret(
+                        &places,
+                        product,
+                        &draft.secret_in(file).map_or_else(|| read_secret_file(file), Ok)?,
+                    ),
+                }
+            }
+            S3LockDownMethod::OwnUser { of_gate } => by_own_user(&places, of_gate.as_ref()),
+            S3LockDownMethod::Network => {
+                let step = match product {
+                    S3Product::Amazon(_) => by_bucket_policy(
+                        &places,
+                        product,
+                        &[source_address_for_store(first.url).await?.into()],
+                    ),
+                    S3Product::Minio | S3Product::Other => {
+                        Firewall::of(first.url).close_from_here(first.url).await?
+                    }
+                };
+                let closes_sts = !product.is_amazon() && !has_keys && may_have_sts(first);
+                draft.lock_down_by_address(if closes_sts {
+                    format!("{CLOSES_STS}\n{step}")
+                } else {
+                    step
+                });
+                return Ok(());
+            }
+        };
+        draft.steps.add_lock_down(step);
+        Ok(())
+    }
+}
+
+/// MinIO and Ceph give out keys at the address of S3.
+fn may_have_sts(bucket: &HttpLocation<'_>) -> bool {
+    sts_of(bucket).is_none_or(|sts| sts.address() == bucket.url.address())
+}
+
+const CLOSES_STS: &str = "Warning: if the job gets its keys from STS at this store, the next step closes that too. See docs/hosted-stores.md.";
